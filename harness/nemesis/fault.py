@@ -21,7 +21,7 @@ from splitbrain.harness.environments.base import Capability, FaultActions, Node,
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.parameters import Parameter
 from splitbrain.harness.nemesis.record import STILL_SERVED_BY, Evidence, with_unseen
-from splitbrain.harness.nemesis.targets import LEADER, View
+from splitbrain.harness.nemesis.targets import LEADER, MINORITIES, View
 from splitbrain.harness.systems.cluster import ClusterObservation
 
 
@@ -143,6 +143,16 @@ class NodeFault(Fault, frozen=True, kw_only=True):
     @property
     def wants_leader(self) -> bool:
         return self.target == LEADER
+
+
+class OutageFault(NodeFault, frozen=True, kw_only=True):
+    """A fault that takes its nodes out of service and leaves the others alone."""
+
+    holds_nodes = True
+
+    @classmethod
+    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
+        return answers.get("target") in MINORITIES
 
 
 class Observations(msgspec.Struct, frozen=True):

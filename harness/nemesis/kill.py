@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, evidence_of_processes
+from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, evidence_of_processes
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import MINORITIES, WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
 
 
 class Killed(Injection, frozen=True):
@@ -38,7 +38,7 @@ class Killed(Injection, frozen=True):
         return None  # a node that exits when it is started has itself to blame: the recovery check says so
 
 
-class KillFault(NodeFault, frozen=True, kw_only=True):
+class KillFault(OutageFault, frozen=True, kw_only=True):
     name = "kill"
     about = "kills the whole node (SIGKILL) and starts it again on the data it left"
     proof = "the process is gone, and nobody listens on its port who was there before; afterwards there is a new one"
@@ -46,13 +46,8 @@ class KillFault(NodeFault, frozen=True, kw_only=True):
     # Less often the leader: a dead node shows nothing, and its death ends what other faults do to it.
     choices = {"target": {**WEIGHTS, "leader": 5, "one": 6}}
     injection = Killed
-    holds_nodes = True
     # Rarely, since other faults have little to show while several nodes are dead.
     pace = (0.5, 1.5)
-
-    @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
-        return answers.get("target") in MINORITIES
 
     def resolve(self, view: View, random: Random) -> Killed:
         return Killed(choose(self.target, view, random))

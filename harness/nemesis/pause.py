@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.agent.measurements import PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, evidence_of_processes
+from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, evidence_of_processes
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import MINORITIES, WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
 
 
 class Paused(Injection, frozen=True):
@@ -37,18 +36,13 @@ class Paused(Injection, frozen=True):
         return f"still paused: {', '.join(paused)}" if paused else None
 
 
-class PauseFault(NodeFault, frozen=True, kw_only=True):
+class PauseFault(OutageFault, frozen=True, kw_only=True):
     name = "pause"
     about = "stops the whole node (SIGSTOP) and continues it later"
     proof = "the kernel reports them as stopped, and everybody who listens on its port"
     capability = Capability.PAUSE
     choices = {"target": WEIGHTS}
     injection = Paused
-    holds_nodes = True
-
-    @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
-        return answers.get("target") in MINORITIES
 
     def resolve(self, view: View, random: Random) -> Paused:
         return Paused(choose(self.target, view, random))
