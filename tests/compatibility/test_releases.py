@@ -1,0 +1,60 @@
+"""Programs written against released versions still run, and what those versions stored still opens.
+
+`programs/` and `stored/` are frozen: a failure here is a broken promise, not an outdated test. docs/compatibility.md
+says how to add to them.
+"""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+HERE = Path(__file__).parent
+BIN = Path(sys.executable).parent
+PROGRAMS = sorted(path.name for path in HERE.glob("programs/[0-9]*.py"))
+RELEASES = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("stored/*.tar.xz"))
+TIMEOUT_S = 680
+
+
+@pytest.fixture
+def run(tmp_path, tmp_path_factory):
+    """Return a function that runs a script as a user would: in an empty directory, outside of pytest and CI."""
+    ours = ("PYTEST_", "GITHUB_", "PYTHONPATH", "ONLY", "JOBS")
+    env = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
+    env |= {"PATH": f"{BIN}:{env['PATH']}", "SPLITBRAIN_STATE": str(tmp_path / "state")}
+    output = tmp_path_factory.mktemp("output") / "output.txt"
+
+    def run(*words):
+        with output.open("w") as file:
+            process = subprocess.Popen(
+                [sys.executable, *words], cwd=tmp_path, env=env, stdout=file, stderr=file, process_group=0
+            )
+        try:
+            assert process.wait(TIMEOUT_S) == 0, output.read_text()
+        finally:
+            with suppress(ProcessLookupError):  # a script that failed may have left its servers running
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES)
+def test_what_a_release_stored_gives_the_same_answers(run, release):
+    run(HERE / "stored" / "open.py", BIN, release)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_a_program_of_a_user_still_runs(run, program):
+    run(HERE / "programs" / program)
+
+
+def test_the_first_releases_are_still_tested():
+    assert {"e3ee581", "b8f9b3b"} <= set(RELEASES)
+    assert set(range(1, 31)) <= {int(program.partition("_")[0]) for program in PROGRAMS}
