@@ -30,7 +30,7 @@ from splitbrain.harness.untrusted import Integer
 
 
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One fault from beginning to end, in nanoseconds since the first operation of the run.
+    """One fault from beginning to end, in nanoseconds since the run began.
 
     Without `end_ns` it lasts until the run ends. `asked` is the request: a word for each question, a number for each
     parameter that was given. `resolved` is the injection that it became; None to resolve it anew. A `lasting` fault
@@ -48,13 +48,14 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 Schedule = tuple[FaultWindow, ...]
 
 
-def recorded(events: Sequence[Event], lasting: Collection[str] = ()) -> Schedule:
+def recorded(events: Sequence[Event], lasting: Collection[str] = (), origin_ns: int | None = None) -> Schedule:
     """Return the faults in a history, in the order in which they began, and attempts that may have had an effect.
 
     A fault begins when it was applied, which may be long after the operation that began it: it may wait for a leader.
-    `lasting` names those that were in force until the end.
+    `lasting` names those that were in force until the end. Times count from `origin_ns`, or from the first event.
     """
-    origin_ns = events[0].time if events else 0
+    if origin_ns is None:
+        origin_ns = events[0].time if events else 0
     faults = [_window(fault, origin_ns, fault.name in lasting) for fault in recorded_faults(events)]
     attempts = [_attempt(name, skipped, origin_ns) for name, skipped in tried_in_vain(events)]
     return tuple(sorted([*faults, *attempts], key=lambda window: window.begin_ns))

@@ -28,7 +28,8 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import BadRecord, Integer, NotOfThatShape
 from splitbrain.harness.version import VERSION
 
-FORMAT = 1
+FORMAT = 2
+"""Format 2 added the operations of a test. Every artefact of format 1 is also one of format 2."""
 
 Version = Annotated[str, msgspec.Meta(max_length=200)]
 
@@ -72,7 +73,7 @@ def artefact_of(test: Test, results: Results | None, events: Sequence[Event]) ->
         failure=failure_of(results) if results else None,
         digest=results.digest if results else None,
         definition=test,
-        schedule=recorded(events, test.lasting),
+        schedule=recorded(events, test.lasting, results.began_ns if results else None),
     )
 
 
@@ -98,10 +99,10 @@ def read_artefact(path: Path) -> Artefact:
         head = untrusted.decode(path, content, _Head)
     except BadRecord as error:
         raise UsageError(f"{path}: not an artefact: {error.reason}; {_HINT}") from error
-    if head.format != FORMAT:
+    if not 1 <= head.format <= FORMAT:
         raise OtherVersion(
             f"{path}: made by splitbrain {short(head.version, 40)} in format {head.format}; "
-            f"this is splitbrain {VERSION}, which reads format {FORMAT}"
+            f"this is splitbrain {VERSION}, which reads formats 1 to {FORMAT}"
         )
     artefact = _decoded(path, content, Artefact, head.version)
     artefact = msgspec.structs.replace(artefact, definition=_renamed(artefact.definition, content))

@@ -9,6 +9,7 @@ from random import Random
 
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run import choose
 from splitbrain.harness.run.judge import Results
@@ -23,6 +24,7 @@ def run_test(
     directory: RunDirectory,
     say: Say = lambda notice: None,
     watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
+    issued: list[ScheduledOperation] | None = None,
 ) -> Results:
     """Run the test in this process and return its results; what `watch` returns is entered while it runs.
 
@@ -41,4 +43,4 @@ def run_test(
     system = kind(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
     environment = choose.make(test, system, directory.path, say)
     with watch(environment):
-        return run(test, environment, system, directory)
+        return run(test, environment, system, directory, issued)

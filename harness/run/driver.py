@@ -41,10 +41,15 @@ class Driver:
         self._recorder = recorder
         self._prepare = prepare or {}
         self._finished: Future[None] | None = None
+        self._on_due: Callable[[Event], None] | None = None
         self._alarm_ns: int | None = None
 
-    async def drive(self, generator: Generator) -> None:
-        """Run the generator until it is exhausted and all operations have completed. Cancelled, begin nothing more."""
+    async def drive(self, generator: Generator, on_due: Callable[[Event], None] | None = None) -> None:
+        """Run the generator until it is exhausted and all operations have completed. Cancelled, begin nothing more.
+
+        `on_due` gets each invocation when it is due, which is before its thread is prepared.
+        """
+        self._on_due = on_due
         self._interpreter.begin(generator)
         self._finished = self._runtime.future()
         self._advance()
@@ -62,6 +67,8 @@ class Driver:
             decision = interpreter.next(runtime.now_ns())
             if not isinstance(decision, Event):
                 break
+            if self._on_due is not None:
+                self._on_due(decision)
             runtime.spawn(self._carry_out(decision))
         if isinstance(decision, Later):
             self._wake_at(decision.time_ns)

@@ -64,6 +64,7 @@ class Findings(msgspec.Struct):
     digest: str | None = None
     origin: Origin | None = None
     traces: Path | None = None
+    began_ns: int | None = None
 
 
 class Check(msgspec.Struct, frozen=True):
@@ -87,7 +88,8 @@ class Results(msgspec.Struct, frozen=True):
     """The content of `results.json`.
 
     `digest` is equal for two simulated runs in which everything happened alike; None on real nodes. `lines` has the
-    length of each file that the run is judged by, so that a copy that broke off is recognised.
+    length of each file that the run is judged by, so that a copy that broke off is recognised. `began_ns` is the time
+    in the history from which scheduled faults and operations are counted.
     """
 
     verdict: Verdict
@@ -104,6 +106,7 @@ class Results(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     system_version: str = ""
     lines: Mapping[str, int] = {}
+    began_ns: int | None = None
 
 
 def judge(
@@ -136,6 +139,7 @@ def judge(
         command=test.command(run),
         digest=findings.digest,
         origin=findings.origin,
+        began_ns=findings.began_ns,
         system_version=SYSTEMS.version_of(test.system),
     )
 
@@ -217,6 +221,10 @@ def _stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}
     if not attempts:
         return Check(Verdict.UNKNOWN, "no operation was attempted")
+    if test.operations is not None and answered:
+        # The only write of such a test may go to a leader that is cut off, and a correct one never answers it.
+        silent = "".join(f"; no {f} was answered" for f in attempts if f not in answered)
+        return Check(Verdict.VALID, f"clients issued the operations that the test lists{silent}")
     for f, count in attempts.items():
         if f not in answered:
             errors = (event.error for event in reversed(events) if event.f == f and isinstance(event.error, str))

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.environments.location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.interpreter import Completion as Completion
+    from splitbrain.harness.generator.scheduled import ScheduledOperation as ScheduledOperation
     from splitbrain.harness.nemesis.script import FaultWindow as FaultWindow
     from splitbrain.harness.systems.base import NodeStatus as NodeStatus
     from splitbrain.harness.systems.base import System as System
@@ -67,6 +68,7 @@ _MODULES = {
     "harness.environments.location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
+    "harness.generator.scheduled": ("ScheduledOperation",),
     "harness.nemesis.script": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),

@@ -1,0 +1,61 @@
+"""Explicit operations: these clients do this at these times, instead of what a workload draws."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import Struct
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.generator import Generator, Step
+from splitbrain.harness.generator.context import PENDING, Context, Later
+from splitbrain.harness.untrusted import Integer
+
+
+class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One operation of a test, due `time_ns` after the run began. It waits if its client is still busy then.
+
+    Clients are counted from 0 and assigned to the nodes in turn. `f`, `key` and `value` are those of the invocation in
+    the history; a transaction over several keys has no `key`.
+    """
+
+    time_ns: Integer
+    client: Integer
+    f: str
+    key: int | str | None = None
+    value: Any = None
+
+
+Operations = tuple[ScheduledOperation, ...]
+
+
+def scheduled(operations: Iterable[ScheduledOperation], origin_ns: int) -> Generator:
+    """Return the generator of these operations, with times counted from `origin_ns`."""
+    return _Scheduled(tuple(sorted(operations, key=lambda operation: operation.time_ns)), origin_ns)
+
+
+class _Scheduled(Struct, frozen=True):
+    """The operations from `position` on, and earlier ones that are `waiting` for their clients."""
+
+    operations: Operations
+    origin_ns: int
+    position: int = 0
+    waiting: Operations = ()
+
+    def next(self, context: Context) -> Step | None:
+        operations, position = self.operations, self.position
+        while position < len(operations) and self.origin_ns + operations[position].time_ns <= context.time_ns:
+            position += 1
+        due = self.waiting + operations[self.position : position]
+        for place, one in enumerate(due):
+            if one.client not in context.busy:
+                then = _Scheduled(operations, self.origin_ns, position, due[:place] + due[place + 1 :])
+                return context.invocation(one.client, one.f, one.key, one.value), then
+        then = _Scheduled(operations, self.origin_ns, position, due)
+        if position < len(operations):
+            return Later(self.origin_ns + operations[position].time_ns), then
+        return (PENDING, then) if due else None
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return self
