@@ -42,7 +42,7 @@ def event(found: dict[str, Any], where: str) -> Event:
         if found.get(name) is None:
             raise HistoryError(f"{where}: not an event: it has no {name}; every event needs type, process and f")
     error = found.get("error")
-    fields = {name: found[name] for name in ("version", "actual") if name in found}
+    fields = {name: found[name] for name in ("version", "actual", "replied") if name in found}
     return Event(
         **_place(found),
         type=_plain(found["type"]),

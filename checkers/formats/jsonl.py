@@ -3,7 +3,7 @@
 import gzip
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -25,6 +25,7 @@ class Line(Event, frozen=True, kw_only=True, gc=False):
     time: int | float | None = MISSING  # type: ignore[assignment]
     version: int | UnsetType | None = UNSET  # type: ignore[assignment]
     error: str | UnsetType | None = UNSET  # type: ignore[assignment]
+    replied: Any = UNSET  # only true counts: other programs may use the name for something else
 
 
 def read(path: Path | str, *, truncated_tail: TruncatedTail = "error") -> History:

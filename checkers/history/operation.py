@@ -35,7 +35,8 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One line of a history. `time` is in nanoseconds since the start. Unset fields are not written.
 
     An event without an index or a time has -1 there, as in Jepsen's histories. None means the same. The `value` of an
-    "ok" event is the result or, if there is none, the argument again.
+    "ok" event is the result or, if there is none, the argument again. `replied` says that it is the result, even if it
+    equals the argument.
     """
 
     index: int = MISSING
@@ -48,6 +49,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     error: str | UnsetType = UNSET
     version: int | UnsetType = UNSET
     actual: Any = UNSET
+    replied: bool | UnsetType = UNSET
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_defaults=True):

@@ -97,7 +97,7 @@ class RecordedOperations(LazyOperations):
             f=name, value=value, result=result, process=process, key=key, status=STATUS[status],
             version=None if version == NO_VERSION else version,
             actual=UNSET if r.actual is None else table.value(r.actual[end]),
-            error=error, echoed=result is not None and result == value,
+            error=error, echoed=result is not None and result == value and not (r.replied and r.replied[end]),
             call_time=None if time == MISSING else time, return_time=None if back == MISSING else back,
             call_rank=call, return_rank=end, call_index=call_index, return_index=return_index, line=r.line[call],
             return_line=r.line[end],

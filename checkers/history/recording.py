@@ -68,6 +68,7 @@ class Recording:
         self.version: Integers | None = None
         self.error: Integers | None = None
         self.actual: Integers | None = None
+        self.replied: Integers | None = None
         self.table = ValueTable(limits)
         self.names, self.processes, self.keys, self.errors = Numbers(), Numbers(), Numbers(), Numbers({UNSET: 0})
         self.key_values: list[Key] = []
@@ -239,13 +240,17 @@ class Recording:
         if self.actual is not None or actuals.count(UNSET) < count:
             self.actual = self._spread(self.actual, "q", UNSET_CODE, before)
             self.actual.extend(self._codes("actual", lines, actuals))
+        replied = [event.replied is True for event in events]
+        if self.replied is not None or any(replied):
+            self.replied = self._spread(self.replied, "b", 0, before)
+            self.replied.extend(replied)
 
     @staticmethod
     def _spread(column: "Integers | None", kind: str, missing: int, before: int) -> "Integers":
         return array(kind, [missing]) * before if column is None else column
 
     def _columns(self) -> "dict[str, Integers]":
-        names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual")
+        names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual", "replied")
         return {name: column for name in names if (column := getattr(self, name)) is not None}
 
     def _account(self, lines: Sequence[int]) -> None:

@@ -150,7 +150,7 @@ def _are_tokens(kinds: Kinds) -> bool:
 
 
 def _numbers(kinds: Kinds) -> set[object]:
-    return {one.result for one in _ok(kinds, "acquire") if type(one.result) is int and not one.echoed}
+    return {one.result for one in _ok(kinds, "acquire") if type(one.result) is int and one.result != one.value}
 
 
 def _is_number(value: object) -> bool:

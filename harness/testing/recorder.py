@@ -177,8 +177,9 @@ class RecordedCall:
             value = found.value if isinstance(found, Versioned) else found
             # An update that only says that it was done has no result, and its event repeats the argument.
             is_silent = value is UNSET or value is None or value is True  # 1 is a token, not True
-            said = {} if is_silent and not self._recorder.only_looks(self._f) else {"value": _copy(value)}
-            self._recorder.end(self._invocation, "ok", version=version, **said)
+            replied = not is_silent or self._recorder.only_looks(self._f)
+            said = {"value": _copy(value)} if replied else {}
+            self._recorder.end(self._invocation, "ok", version=version, replied=replied, **said)
 
 
 def _copy(value: object) -> object:

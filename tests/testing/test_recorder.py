@@ -362,3 +362,44 @@ def test_a_text_that_is_no_unicode_is_one_line_and_no_crash(recorder, tmp_path):
         operation.result = None
     with pytest.raises(HistoryError, match="cannot be written as JSON"):
         recorder.save(tmp_path / "history.jsonl")
+
+
+@pytest.mark.parametrize(
+    ("replies", "verdict"), [((1, 1), "invalid"), ((1, 2), "valid"), ((None, None), "valid"), ((True, 1), "invalid")]
+)
+def test_a_reply_that_equals_the_argument_is_a_reply(replies, verdict, tmp_path):
+    recorder = Recorder()
+    for reply in replies:
+        with recorder.operation("add", 1) as operation:
+            operation.result = reply
+    saved, array = tmp_path / "history.jsonl", tmp_path / "history.json"
+    recorder.save(saved)
+    array.write_text(f"[{','.join(reversed(saved.read_text().splitlines()))}]")
+    for history in (recorder.history, formats.read(saved), formats.read(array)):
+        assert check(history, "counter").verdict == verdict
+
+
+@pytest.mark.parametrize(("start", "amount", "clients"), [(0, 1, 2), (0, 1, 6), (0, 5, 3), (7, 1, 2)])
+def test_concurrent_additions_that_all_report_the_same_total_are_lost_updates(start, amount, clients):
+    recorder, barrier = Recorder(), threading.Barrier(clients, timeout=60)
+
+    @recorder.record
+    def add(number):
+        barrier.wait()
+        return start + number
+
+    with ThreadPoolExecutor(clients) as pool:
+        list(pool.map(add, [amount] * clients))
+    assert check(recorder.history, models.counter(start)).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("model", "names"),
+    [("register", ["write"]), ("set", ["add"]), ("queue", ["enqueue"]), ("lock", ["acquire", "release"])],
+)
+def test_other_updates_may_return_their_argument(model, names):
+    recorder = Recorder()
+    for value in (3, 2):
+        for name in names:
+            recorder.record(name)(lambda argument: argument)(value)
+    assert check(recorder.history, model).verdict == "valid"
