@@ -15,7 +15,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.raft_impl.ready import Role, Transition
-from splitbrain.raft_impl.types import Configuration, Entry, HardState, Reply, Snapshot
+from splitbrain.raft_impl.types import Configuration, Entry, HardState, HeartbeatReply, Message, Reply, Snapshot
 
 Kind = Literal[
     "boot",
@@ -45,7 +45,7 @@ class TraceRecord(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     snapshot_save, snapshot_install: index, entry_term, hash, state_hash. reply: index, entry_term of the last command
     whose client was told its outcome. refuse: index, entry_term of a command whose client was told that it never
     happens. read: asked_ns and asked_round, when the last of the reads served came in; round, the last one that a
-    quorum has answered.
+    quorum has answered; answered_by, the nodes that have answered a round after asked_round, this one included.
     config: index of its entry, config, outgoing (the voters that a joint configuration leaves behind), learners.
     """
 
@@ -72,6 +72,7 @@ class TraceRecord(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     round: int | None = None
     asked_round: int | None = None
     asked_ns: int | None = None
+    answered_by: tuple[str, ...] | None = None
     reads: str | None = None
     clock: str | None = None
     time_ns: int | None = None
@@ -146,6 +147,7 @@ class Tracer:
         self._saving: dict[int, int] = {}
         self._asked: dict[tuple[int, int], _Asked] = {}
         self._confirmed_round: int | None = None
+        self._answered: dict[str, int] = {}  # the last round that each peer has answered to this leader
         self._state = Transition("commit", 0, "follower", None, 0, 0)
         self.applied = 0
 
@@ -195,6 +197,7 @@ class Tracer:
             self.snapshot_installed(mark_of(transition.snapshot))
         else:
             self._confirmed_round = None
+            self._answered.clear()
             self._emit("become_leader", transition.last, hash=self._hashes[transition.last - self._base])
 
     def save_began(self) -> None:
@@ -259,6 +262,11 @@ class Tracer:
         """Note that a client's command is in this entry."""
         self._asked[client, request] = _Asked(None, 0, index, term)
 
+    def heard(self, peer: str, message: Message) -> None:
+        """Note a message of the term that this node leads, whatever the core makes of it."""
+        if isinstance(message, HeartbeatReply) and message.round > self._answered.get(peer, 0):
+            self._answered[peer] = message.round
+
     def confirmed(self, round_answered: int) -> None:
         """Note that a quorum has answered a round of heartbeats."""
         self._confirmed_round = round_answered
@@ -279,7 +287,10 @@ class Tracer:
         if command is not None:
             self._emit("reply", command.index, command.term)
         if read is not None:
-            self._emit("read", round=self._confirmed_round, asked_round=read.round, asked_ns=read.time_ns)
+            nodes = (self._node, *[peer for peer, number in self._answered.items() if number > read.round])
+            self._emit(
+                "read", round=self._confirmed_round, asked_round=read.round, asked_ns=read.time_ns, answered_by=nodes
+            )
 
     def _start_at(self, mark: SnapshotMark) -> None:
         """Begin the log after a snapshot."""
@@ -310,6 +321,7 @@ class Tracer:
         round: int | None = None,  # noqa: A002
         asked_round: int | None = None,
         asked_ns: int | None = None,
+        answered_by: tuple[str, ...] | None = None,
         reads: str | None = None,
         clock: str | None = None,
     ) -> None:
@@ -340,6 +352,7 @@ class Tracer:
                 round,
                 asked_round,
                 asked_ns,
+                answered_by,
                 reads,
                 clock,
                 self._now_ns(),

@@ -98,6 +98,8 @@ class Execution:
             return  # stale on purpose
         if node.reads == "quorum" and (record.round is None or record.round <= record.asked_round):
             self._cluster.report(Finding.READ_UNCONFIRMED, places, node=node.name)
+        elif node.reads == "quorum" and not _is_answered_by_majority(node, record):
+            self._cluster.report(Finding.READ_CONFIRMED_BY_FEW, places, node=node.name, names=record.answered_by)
         if record.role == "leader" and node.led_term != record.term:
             self._cluster.report(Finding.READ_TOO_EARLY, places, node=node.name, term=record.term)
         if self._cluster.has_clock and record.asked_ns is not None:
@@ -111,3 +113,14 @@ class Execution:
         if not self._commits or record.index > self._commits[-1].index:
             self._commit_times.append(record.time_ns)
             self._commits.append(record)
+
+
+def _is_answered_by_majority(node: NodeState, read: Record) -> bool:
+    """Return whether those who answered, if they are named, were a majority at some time since the read came in."""
+    if read.answered_by is None:
+        return True
+    answered = {node.name, *read.answered_by}
+    return any(
+        all(2 * len(answered.intersection(group)) > len(group) for group in voters if group)
+        for voters in node.voters_since(read.asked_ns or 0)
+    )

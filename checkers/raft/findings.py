@@ -135,6 +135,11 @@ class Finding(Enum):
         "Linearizable Reads served a read without confirming with a majority that it still led",
         "{node} served a read without confirming with a majority that it still led",
     )
+    READ_CONFIRMED_BY_FEW = (
+        Property.FRESH_READS,
+        "Linearizable Reads served a read that no majority had confirmed",
+        "{node} served a read that only {names} had confirmed, which is no majority",
+    )
     READ_TOO_EARLY = (
         Property.FRESH_READS,
         "Linearizable Reads served a read before it had committed an entry of its own term",

@@ -48,6 +48,7 @@ class Record(msgspec.Struct, gc=False, kw_only=True):
     round: int | None = None
     asked_round: int = 0
     asked_ns: int | None = None
+    answered_by: tuple[str, ...] | None = None
     reads: str | None = None
     clock: str | None = None
     time_ns: int = 0

@@ -192,6 +192,15 @@ def read_with_an_old_round(led, n1, n2, n3):
     n1.record("read", asked_round=3, round=3, asked_ns=led.time_ns)
 
 
+def read_that_nobody_else_confirmed(led, n1, n2, n3):
+    n1.record("read", asked_round=3, round=4, asked_ns=led.time_ns, answered_by=["n1", "a learner"])
+
+
+def read_that_only_incoming_voters_confirmed(led, n1, n2, n3):
+    n1.append(2, 1).record("config", index=2, config=["n1", "n4", "n5"], outgoing=NODES)
+    n1.record("read", asked_round=3, round=4, asked_ns=led.time_ns + 1, answered_by=["n1", "n4"])
+
+
 def read_before_an_own_commit(led, n1, n2, n3):
     led.elect(n2, 2)
     n2.record("read", asked_round=3, round=4, asked_ns=0)
@@ -294,6 +303,8 @@ def other_snapshot_installed(led, n1, n2, n3):
         (read_without_a_round, "Linearizable Reads"),
         (read_with_an_old_round, "Linearizable Reads"),
         (read_before_an_own_commit, "Linearizable Reads"),
+        (read_that_nobody_else_confirmed, "Linearizable Reads"),
+        (read_that_only_incoming_voters_confirmed, "Linearizable Reads"),
         (stale_read, "Linearizable Reads"),
         (change_before_the_last_is_committed, "One Membership Change at a Time"),
         (change_before_an_own_commit, "One Membership Change at a Time"),
@@ -334,3 +345,21 @@ def test_of_traces_without_a_common_clock_the_rules_about_times_are_left_out_and
     led.elect(n2, 2, n2)
     led.elect(n1, 3)
     assert broken(led) == ["Election by a Majority"]
+
+
+def test_a_read_may_be_served_after_the_voters_that_confirmed_it_have_changed(led):
+    n1, asked_ns = led.nodes[0], led.time_ns
+    n1.append(2, 1).record("config", index=2, config=["n1", "n4", "n5"], outgoing=NODES)
+    n1.record("read", asked_round=3, round=4, asked_ns=asked_ns, answered_by=["n1", "n2"])
+    assert broken(led) == []
+
+
+def test_an_entry_is_durable_in_the_snapshot_of_a_later_leader(led):
+    n1, n2, _ = led.nodes
+    n1.append(2, 1)
+    n2.append(2, 1, save=False)
+    snapshot = {"index": 3, "entry_term": 2, "hash": 2003, "state_hash": 21}
+    n2.record("snapshot_install", **snapshot, term=2, vote=None, applied=3, commit=3, last=3)
+    n2.record("snapshot_save", **snapshot)
+    n1.commit(2, 1)
+    assert broken(led) == []
