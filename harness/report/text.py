@@ -55,7 +55,7 @@ def meaning(verdict: Verdict, broken: Collection[str]) -> str:
         return _MEANING[verdict]
     if "invariants" in broken:
         return "the nodes violated Raft's guarantees"
-    return "the cluster did not recover"
+    return "a node crashed" if "exits" in broken else "the cluster did not recover"
 
 
 def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:

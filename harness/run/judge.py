@@ -23,12 +23,16 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.specs import is_skipped
+from splitbrain.harness.run.exits import Exit, unexplained
 from splitbrain.harness.run.oversight import ANSWERS, served_before
+from splitbrain.harness.run.stalls import first_stall
 from splitbrain.harness.run.violation import (
     AnyViolation,
     Standstill,
     Told,
     broken_invariants,
+    crashed,
+    stalled,
     unhealthy,
     unserved,
     unserved_meanwhile,
@@ -52,6 +56,7 @@ class Findings(msgspec.Struct):
     faults, `skipped` the faults that were not possible here, with the reason, `interference` what others did to nodes.
     `blocking` says which methods of clients blocked. `digest` identifies a simulated run, `origin` relates its times to
     those of logs and traces. `traces` is the directory of the Raft traces, None if the system keeps none.
+    `exits` and `stall_limit_s` are None unless the system must neither exit by itself nor stall for that long.
     """
 
     failure: str | None = None
@@ -64,6 +69,8 @@ class Findings(msgspec.Struct):
     digest: str | None = None
     origin: Origin | None = None
     traces: Path | None = None
+    exits: Sequence[Exit] | None = None
+    stall_limit_s: float | None = None
     began_ns: int | None = None
 
 
@@ -115,13 +122,19 @@ def judge(
     """Return the results of the run that is kept in the directory `run`."""
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
+    exits = unexplained(findings.exits or (), recorded_faults(events))
+    if findings.interference is None and (foreign := [one for one in exits if not one.is_crash]):
+        findings = msgspec.structs.replace(findings, interference=str(foreign[0]))
     checks = {
         "linearizable": _linearizable(test, events),
         **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         "recovery": _recovery(test, findings, events),
+        **({"exits": _exits(exits)} if findings.exits is not None else {}),
         "nemesis": _nemesis(names, faults),
         "stats": _stats(test, events, findings.blocking),
     }
+    if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
+        checks |= {name: _with_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     verdict = merge(check.verdict for check in checks.values())
     # The reason is that of the first check with the merged verdict; but what aborted the run comes before everything.
     first = [checks["recovery"]] if findings.failure is not None else []
@@ -205,7 +218,23 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
         return _standstill(unhealthy(findings.unrecovered, findings.unserved, limit_s, last))
     if findings.unserved:
         return _standstill(unserved(findings.unserved, limit_s, last))
-    return Check(Verdict.VALID, f"the healed cluster served every {WORKLOADS.find(test.workload).unit}")
+    workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
+    if stall_limit_s is not None and (stall := first_stall(events, workload.reads, stall_limit_s)):
+        return _standstill(stalled(stall, stall_limit_s))
+    return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
+
+
+def _exits(exits: Sequence[Exit]) -> Check:
+    """Check that no node crashed, given the exits that no fault explains."""
+    if crash := next((one for one in exits if one.is_crash), None):
+        return Check(Verdict.INVALID, str(crash), violation=crashed(crash))
+    return Check(Verdict.UNKNOWN, str(exits[0])) if exits else Check(Verdict.VALID, "no node crashed")
+
+
+def _with_lease_caveat(check: Check) -> Check:
+    caveat = "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
+    is_invalid = check.verdict is Verdict.INVALID
+    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
 def _standstill(found: Standstill) -> Check:

@@ -13,6 +13,8 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
 from splitbrain.checkers.result import Counterexample
+from splitbrain.harness.run.exits import Exit
+from splitbrain.harness.run.stalls import Stall
 from splitbrain.harness.signature import Identity, without_details
 from splitbrain.harness.systems.base import Problem
 
@@ -51,7 +53,7 @@ class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_fiel
 
 
 class Told(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
-    """A violation that only a sentence explains, from a workload of the user's own."""
+    """A violation that only a sentence explains: a crash, or one from a workload of the user's own."""
 
 
 AnyViolation = Counterexample | BrokenInvariants | Standstill | Told
@@ -97,6 +99,22 @@ def unserved_meanwhile(keys: Sequence[Key], limit_s: float, lasting: Sequence[st
         limit_s,
         lasting=lasting,
     )
+
+
+def stalled(stall: Stall, limit_s: float) -> Standstill:
+    """Return that clients failed for too long between two faults, or after the last."""
+    return _standstill(
+        f"liveness no {stall.kind} succeeded while no fault was in force",
+        f"the cluster stalled. No fault was in force from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
+        f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
+        (),
+        limit_s,
+    )
+
+
+def crashed(crash: Exit) -> Told:
+    """Return that a node exited by itself. Its last words tell one cause from another."""
+    return Told(f"a node exited by itself {without_details(crash.ending.words or '')}".strip())
 
 
 def _count(keys: Sequence[Key]) -> str:

@@ -14,6 +14,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
 
 ATTEMPTS = 10
+CONTENDED = "others were faster"
 NO_KEY = "object"
 """The register of an operation without a key."""
 
@@ -39,7 +40,7 @@ async def carry_out(call: Call, operation: str, *arguments: object) -> object:
         if outcome is not False and not isinstance(outcome, Mismatch):
             raise Indefinite(f"cas returned {short(repr(outcome))}; expected True, False or Mismatch")
         value = outcome.actual if isinstance(outcome, Mismatch) else _bare(await call("read", key))
-    raise Definite("others were faster")
+    raise Definite(CONTENDED)
 
 
 def _bare(found: object) -> object:

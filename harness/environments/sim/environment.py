@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
-from splitbrain.harness.agent.measurements import DiskCounts, Slowdown
+from splitbrain.harness.agent.measurements import DiskCounts, Ending, Slowdown
 from splitbrain.harness.agent.traffic import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
@@ -187,6 +187,9 @@ class SimEnvironment(SimRuntime, Environment):
                 DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread),
             ),
         )
+
+    async def endings(self, node: Node) -> list[Ending]:
+        return self.servers[node].endings
 
     async def last_words(self, node: Node) -> str | None:
         return self.servers[node].error
