@@ -46,7 +46,7 @@ def run(tmp_path, tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_what_a_release_stored_gives_the_same_answers(run, release):
-    run(HERE / "stored" / "open.py", BIN, release)
+    run(HERE / "open_stored.py", BIN, release)
 
 
 @pytest.mark.slow
