@@ -68,6 +68,7 @@ _ATTRIBUTES_AT = _NLMSGHDR.size + _NFGENMSG.size
 _COPIED_BYTES = 1  # The payload is not used, and the kernel reports the length only of truncated packets.
 _RECEIVE_BUFFER_BYTES = 16 << 20
 _DATAGRAM_BYTES = 8192
+DUMP = 0x1 | 0x300  # NLM_F_REQUEST | NLM_F_DUMP
 _DUMP_BYTES = 1 << 16
 _ANSWER_TIMEOUT_S = 5.0
 
@@ -182,7 +183,7 @@ def parse_packet(datagram: bytes) -> Packet | None:
     if kind != _NFQNL_MSG_PACKET:
         return None
     identity, size, mark = 0, 0, 0
-    for attribute, start, end in _attributes(datagram):
+    for attribute, start, end in attributes(datagram, _ATTRIBUTES_AT):
         if attribute == _NFQA_PACKET_HDR:  # struct nfqnl_msg_packet_hdr: id, protocol, hook
             (identity,) = _U32.unpack_from(datagram, start)
         elif attribute == _NFQA_MARK:
@@ -232,9 +233,8 @@ def attribute(kind: int, value: bytes) -> bytes:
     return _NLATTR.pack(length, kind) + value + bytes(-length % 4)
 
 
-def _attributes(datagram: bytes) -> Iterator[tuple[int, int, int]]:
-    """Return the type of each attribute, and where its value starts and ends."""
-    at = _ATTRIBUTES_AT
+def attributes(datagram: bytes, at: int) -> Iterator[tuple[int, int, int]]:
+    """Return the type of each attribute from that offset on, and where its value starts and ends."""
     while at + _NLATTR.size <= len(datagram):
         length, kind = _NLATTR.unpack_from(datagram, at)
         if length < _NLATTR.size:

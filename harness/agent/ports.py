@@ -13,12 +13,11 @@ from itertools import takewhile
 from pathlib import Path
 
 from .measurements import Listener
-from .netlink import dumped, message
+from .netlink import DUMP, dumped, message
 from .process import ProcessState, all_pids, state_of
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
-_DUMP = 0x1 | 0x300  # NLM_F_REQUEST | NLM_F_DUMP
 _LISTENING = 1 << 10  # TCP_LISTEN, as a set of states
 _REQUEST = struct.Struct("=BBxxI48x")  # struct inet_diag_req_v2: family, protocol, states, no address
 _SOCKET = struct.Struct("=4x2s2x16s44xI")  # struct inet_diag_msg: source port and address; at its end the inode
@@ -119,7 +118,7 @@ def _listening() -> Iterator[tuple[int, IPv4Address | IPv6Address, int]]:
         kernel.settimeout(_ANSWER_TIMEOUT_S)
         for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
             request = _REQUEST.pack(family, socket.IPPROTO_TCP, _LISTENING)
-            kernel.sendto(message(_SOCK_DIAG_BY_FAMILY, _DUMP, request), (0, 0))
+            kernel.sendto(message(_SOCK_DIAG_BY_FAMILY, DUMP, request), (0, 0))
             for reply in dumped(kernel):
                 port, address, inode = _SOCKET.unpack_from(reply)
                 yield int.from_bytes(port, "big"), ip_address(address[:size]), inode

@@ -24,6 +24,8 @@ from typing import NamedTuple
 
 _QUEUES_IN_MARK = 8
 _FIRST_BIT = 16
+_DISCOVERY = (*range(130, 138), 143)
+"""The types of ICMPv6 by which kernels find neighbours, routers and multicast listeners."""
 
 
 class QueueMarks(NamedTuple):
@@ -43,6 +45,16 @@ def drop_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]
     """Return the rules that drop all packets from `sources`, probes by a rule of their own, since they prove little."""
     from_them = f"-A {chain} -s {','.join(sources)}"
     return [f"{from_them} {probes(probe_port)} -j DROP", f"{from_them} -j DROP"] if sources else []
+
+
+def counting_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:
+    """Return the rules that let all packets pass, and count those from each of `sources` that are no probes."""
+    return [f"-A {chain} {probes(probe_port)} -j RETURN", *(f"-A {chain} -s {source}" for source in sources)]
+
+
+def discovery_rules(chain: str) -> list[str]:
+    """Return the IPv6 rules that let the kernels' own talk pass, as ARP does. It is no evidence of anything."""
+    return [f"-A {chain} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in _DISCOVERY]
 
 
 def probes(port: int) -> str:

@@ -320,6 +320,10 @@ class FaultActions(Runtime):
     async def heard(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
         """Return those of the pairs that no partition separates now, by sending probes, which are never shaped."""
 
+    async def talking(self) -> frozenset[Pair] | None:
+        """Watch for a moment, and return the pairs between which the system sent a packet; None if nobody can watch."""
+        return None
+
     # -- clocks and disks
 
     @abstractmethod

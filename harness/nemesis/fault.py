@@ -66,6 +66,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=_AbstractStruct
     """Whether it takes effect, and can be undone, only while a majority of the nodes works. All of them report it."""
     needs_peers: ClassVar[bool] = False
     """Whether it takes place between nodes, so that a single node cannot have it."""
+    follows_traffic: ClassVar[bool] = False
+    """Whether it must know which nodes talk to each other while no leader is known."""
     closing: ClassVar[Mapping[str, str] | None] = None
     """What it does once more at the end of a run, when the cluster has recovered."""
     silences_nodes: ClassVar[bool] = False

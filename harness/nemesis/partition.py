@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
@@ -52,7 +53,8 @@ class Cut(Injection, frozen=True):
         return {"packets_dropped": dropped, "probes": heard}
 
     def lost(self, observed: Observations) -> str | None:
-        return filters_lost(self.nodes, observed.now, PacketFilter.CUT)
+        leaks = ", ".join(f"{node} hears {source}" for source, node in sorted(observed.now.heard & self.cut_links))
+        return filters_lost(self.nodes, observed.now, PacketFilter.CUT) or leaks or None
 
     def remains(self, observed: Observations) -> str | None:
         return filters_left(observed.now, PacketFilter.CUT)
@@ -60,6 +62,9 @@ class Cut(Injection, frozen=True):
 
 _AROUND_LEADER = ("one-link", "bridge")
 """Shapes that cut links which only a leader uses all the time."""
+
+_DRAWS = 200
+"""How often to draw a shape before giving up on cutting a link that is in use."""
 
 _LEAVE_A_MAJORITY = ("one", "minority-third", "leader", "leader-in-minority", "one-way", "deaf-leader")
 
@@ -74,6 +79,7 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
     injection = Cut
     needs_peers = True
+    follows_traffic = True
     # Short and often: a partition shows most just after it begins, while the old leader does not know yet.
     pace = (1 / 3, 1 / 6)
 
@@ -89,10 +95,23 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         return answers.get("shape") in _LEAVE_A_MAJORITY
 
     def resolve(self, view: View, random: Random) -> Cut:
-        grudge = SHAPES[self.shape](view.nodes, view.now.leaders, random)
+        grudge = self._draw(view, random)
         if not grudge:
             raise NothingToHit(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")
         cut = Cut.along(grudge)
         if not any({*link} <= {*view.running} for link in cut.cut_links):
             raise NothingToHit("no two nodes are running that it would separate")
         return cut
+
+    def _draw(self, view: View, random: Random) -> Grudge:
+        """Return a grudge of this shape, if possible one that cuts a link which was seen in use."""
+        draw = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
+        if view.talking is None:
+            return draw()
+        used = {link for link in view.talking if {*link} <= {*view.running}}
+        for _ in range(_DRAWS if used else 0):
+            if Cut.along(grudge := draw()).cut_links & used:
+                return grudge
+        if self.shape in _AROUND_LEADER:
+            raise NothingToHit(f"{self.shape} would separate no two nodes that were seen to talk")
+        return draw()

@@ -143,6 +143,7 @@ class AttachEnvironment(WholeContainers):
         for kind, installed in self._filtered.items():
             if (wanted := installed.get(node)) is not None:
                 await self._filter_node(kind, node, wanted, 0)
+        await self.cut(self._grudge)  # its other addresses may be new
 
 
 class _Remains(msgspec.Struct, frozen=True):

@@ -83,7 +83,7 @@ kill_processes() {
 
 # Print the input for iptables-restore that deletes our chains and all jumps to them; nothing if there are none.
 removal() {
-    iptables-save | awk -v prefix="$prefix" '
+    "$1-save" | awk -v prefix="$prefix" '
         function is_ours(chain) { return index(chain, prefix) == 1 }
         /^\*/ { table = $0; chains = jumps = deletions = "" }
         /^:/ && is_ours(substr($1, 2)) {
@@ -102,11 +102,14 @@ removal() {
 }
 
 remove_chains() {
-    command -v iptables-save >/dev/null || return 0
-    removal=$(removal)
-    [ -n "$removal" ] || return 0
-    printf '%s\n' "$removal" | iptables-restore --wait 5 --noflush
-    printf '%s\n' "$removal" | sed -n 's/^-X /removed chain /p'
+    for program in ip6tables iptables; do
+        command -v "$program-save" >/dev/null || continue
+        removal=$(removal "$program")
+        [ -n "$removal" ] || continue
+        printf '%s\n' "$removal" | "$program-restore" --wait 5 --noflush
+        case $program in ip6tables) what="IPv6 chain" ;; *) what=chain ;; esac
+        printf '%s\n' "$removal" | sed -n "s/^-X /removed $what /p"
+    done
 }
 
 # Services that the run started, stopped or paused become again what they were; DIRECTORY has a file for each.
