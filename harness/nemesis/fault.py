@@ -50,6 +50,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=_AbstractStruct
     """The capabilities that some of its kinds need instead."""
     choices: ClassVar[Mapping[str, Mapping[str, int]]] = {}
     """The options of each choice, with the weights by which they are drawn if the user makes none."""
+    at_followers: ClassVar[Mapping[str, str]] = {}
+    """The choices that leave followers behind while they still answer clients."""
     parameters: ClassVar[Mapping[str, Parameter]] = {}
     """The numbers that a user may give. Those not given are drawn, or have a default."""
     kind_of: ClassVar[Mapping[str, str]] = {}

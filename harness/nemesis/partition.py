@@ -77,6 +77,7 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     capability = Capability.PARTITION
     # Mostly the leader alone, since that is how stale reads and lost writes come about.
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
+    at_followers = {"shape": "leader-in-majority"}
     injection = Cut
     needs_peers = True
     follows_traffic = True

@@ -118,6 +118,7 @@ class Cycle(Struct, frozen=True):
     unproved_until_ns: int | None = None
     has_begun: bool = False
     run: Deadlines = ENDLESS
+    ended: int = 0
 
     @property
     def is_unproved(self) -> bool:
@@ -139,7 +140,8 @@ class Cycle(Struct, frozen=True):
     def _template(self, context: Context) -> Template:
         name = self.fault.fault.name
         if not self.is_on:
-            return Template(start_of(name), value=draw(self.fault, context.random))
+            aim = self.fault.fault.at_followers if self.fault.alternates and self.ended % 2 else {}
+            return Template(start_of(name), value={**draw(self.fault, context.random), **aim, **self.fault.given})
         is_patient = self.unproved_until_ns is not None and context.time_ns < self.unproved_until_ns
         return Template(stop_of(name), value=ONLY_IF_PROVED if is_patient else None)
 
@@ -153,7 +155,7 @@ class Cycle(Struct, frozen=True):
         mean_s = self.off_s if self.is_on else self.on_s
         next_ns = context.time_ns + int((0.5 + context.random.random()) * mean_s * 1e9)
         if self.is_on:
-            return replace(self, is_on=False, next_ns=next_ns, unproved_until_ns=None)
+            return replace(self, is_on=False, next_ns=next_ns, unproved_until_ns=None, ended=self.ended + 1)
         if isinstance(outcome, Skipped):  # try again when the fault would have ended
             latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.run.end_ns)
             return replace(self, next_ns=min(next_ns, latest_ns))

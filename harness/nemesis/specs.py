@@ -62,6 +62,8 @@ class RecurringFault(msgspec.Struct, frozen=True):
     """Whether nodes report a leader at which it can be aimed."""
     is_lasting: bool = False
     """Whether it comes only at the end of a run, when the cluster has to serve every register in spite of it."""
+    alternates: bool = False
+    """Whether every second one is `Fault.at_followers`. A short run has too few faults to leave that to chance."""
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

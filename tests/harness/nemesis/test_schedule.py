@@ -340,3 +340,12 @@ def test_a_fault_that_could_not_be_applied_or_undone_completes_with_an_error(f, 
 def test_bugs_are_not_caught():
     with pytest.raises(LookupError):
         carried_out(FakeController(LookupError("a bug")), "stop-kill")
+
+
+@pytest.mark.parametrize(("given", "shape"), [({}, "leader-in-majority"), ({"shape": "bridge"}, "bridge")])
+def test_every_second_partition_may_be_aimed_at_followers_unless_a_shape_is_given(simulate, given, shape):
+    fault = RecurringFault(FAULTS["partition"], given, alternates=True)
+    invocations = simulate(TimeLimit(100, nemesis(generator([fault])))).invocations
+    shapes = [event.value["shape"] for event, _ in invocations if event.f == "start-partition"]
+    assert set(shapes[1::2]) == {shape}
+    assert given or "leader" in shapes[::2]
