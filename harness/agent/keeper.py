@@ -7,7 +7,7 @@ The keeper is a child subreaper (prctl(2)): the kernel makes it the parent of ea
 ended. So no process leaves the tree, whatever its session, its environment or its name. It ends when the tree is empty.
 
 It reads what to run from stdin, and answers on stdout that it runs, or why it does not. When the command ends, it adds
-to a file how, since the agent may be another one by then.
+to a file how, since the agent may be another one by then. Orphans that a signal has ended go to a second file.
 """
 
 import ctypes
@@ -19,7 +19,7 @@ import sys
 _PR_SET_CHILD_SUBREAPER = 36
 
 
-def keep(record: str, command: list[str], variables: dict[str, str], output: str) -> None:
+def keep(record: str, orphans: str, command: list[str], variables: dict[str, str], output: str) -> None:
     """Run the command, print its pid or the error, and return when nothing of it is left."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     try:
@@ -43,8 +43,9 @@ def keep(record: str, command: list[str], variables: dict[str, str], output: str
             return
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)
-            with open(record, "a", encoding="ascii") as ends:
-                ends.write(f"{pid} {child.returncode}\n")
+        if pid == child.pid or os.WIFSIGNALED(status):
+            with open(record if pid == child.pid else orphans, "a", encoding="ascii") as ends:
+                ends.write(f"{pid} {os.waitstatus_to_exitcode(status)}\n")
 
 
 if __name__ == "__main__":

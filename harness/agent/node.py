@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from .measurements import Ending
-from .process import Process, ProcessState, descendants
+from .process import Process, ProcessState, descendants, state_of
 
 _KEEPER = Path(__file__).with_name("keeper.py")
 _DEADLINE_S = 10.0
@@ -40,6 +40,8 @@ class Node(Process):
     def __init__(self, pid_file: Path) -> None:
         super().__init__(pid_file)
         self._own_ends = pid_file.with_name("ends.agent")
+        self.servers: set[int] = set()
+        """The processes that were seen to listen on the node's port, and that the agent has not ended."""
 
     def kill(self, deadline_s: float) -> int | None:
         self._end_ourselves()
@@ -50,6 +52,7 @@ class Node(Process):
         return super().stop(deadline_s)
 
     def _end_ourselves(self) -> None:
+        self.servers -= {pid for pid in self.servers if (state := state_of(pid)) and state.is_alive}
         if (state := self.state()) is not None:
             with self._own_ends.open("a", encoding="ascii") as file:
                 file.write(f"{state.pid}\n")
@@ -78,6 +81,7 @@ class NodeTree(Node):
         super().__init__(directory / "node.pid")
         self._keeper = Process(directory / "keeper.pid")
         self._record = directory / "ends"
+        self._orphans = directory / "ends.orphans"
 
     def family(self) -> list[ProcessState]:
         """Return all processes of the node, also when its command has ended."""
@@ -100,7 +104,13 @@ class NodeTree(Node):
         )
         self._keeper.adopt(keeper)
         whole = {**os.environ, **variables}
-        request = {"record": str(self._record), "command": command, "variables": whole, "output": str(output)}
+        request = {
+            "record": str(self._record),
+            "orphans": str(self._orphans),
+            "command": command,
+            "variables": whole,
+            "output": str(output),
+        }
         assert keeper.stdin is not None
         assert keeper.stdout is not None
         with keeper.stdin as questions, keeper.stdout as answers:
@@ -112,11 +122,16 @@ class NodeTree(Node):
         self._remember(answer["pid"])
 
     def _ends(self) -> Iterable[tuple[int, int]]:
-        ends = [(int(pid), int(status)) for pid, status in map(str.split, _lines(self._record))]
+        daemons = [(pid, status) for pid, status in _statuses(self._orphans) if pid in self.servers]
+        ends = [*daemons, *_statuses(self._record)]
         # A keeper that has ended without a word about its command was killed with it.
         last = _lines(self.pid_file)[-1:] if self.state() is None and self._keeper.state() is None else []
         unrecorded = [int(line.split()[0]) for line in last]
         return [*ends, *((pid, -signal.SIGKILL) for pid in unrecorded if pid not in dict(ends))]
+
+
+def _statuses(path: Path) -> list[tuple[int, int]]:
+    return [(int(pid), int(status)) for pid, status in map(str.split, _lines(path))]
 
 
 def _lines(path: Path) -> list[str]:

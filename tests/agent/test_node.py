@@ -128,3 +128,15 @@ def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
     directory = node.pid_file.parent
     with pytest.raises(FileNotFoundError, match="no-such-program"):
         node.start(["no-such-program"], directory, directory / "node.log", {})
+
+
+def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent_did_it(node: NodeTree) -> None:
+    start(node, WAYS["as a daemon without its environment"])
+    node.servers.add(server_of(node))
+    node.kill(DEADLINE_S)
+    node.pid_file.with_name("pid").unlink()
+    start(node, WAYS["as a daemon without its environment"])
+    node.servers.add(server := server_of(node))
+    eventually("it is an orphan", lambda: state_of(server).parent == node.state().parent, DEADLINE_S)
+    os.kill(server, signal.SIGKILL)
+    assert eventually("it has ended", node.endings, DEADLINE_S) == [ending(server, -signal.SIGKILL)]
