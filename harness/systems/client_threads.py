@@ -25,6 +25,9 @@ T = TypeVar("T")
 _BLOCKED_S = 0.001
 """How long a step must keep the loop from all others to be noticed. One that sends or receives takes much less."""
 
+_SURELY_BLOCKED_S = 0.015
+"""A step of this length blocks even if its method awaits something else for longer."""
+
 _LEAST_BLOCKED = 3
 """How many calls of a method must have blocked before it is said to: one may have been held up by the machine."""
 
@@ -146,12 +149,12 @@ class Steps:
                 value, resume = error, coroutine.throw
 
     def blocked_s(self) -> float:
-        """Return for how long the call blocked its loop, up to now; 0 if it spent most of its time waiting."""
+        """Return for how long the call blocked its loop, up to now; 0 if it did not."""
         longest_s, took_s = self._longest_s, self._took_s
         if (step_s := self._step_began_s) is not None and self._began_s is not None:
             now_s = time.monotonic()
             longest_s, took_s = max(longest_s, now_s - step_s), now_s - self._began_s
-        return longest_s if longest_s >= max(_BLOCKED_S, took_s / 2) else 0.0
+        return longest_s if longest_s >= max(_BLOCKED_S, min(took_s / 2, _SURELY_BLOCKED_S)) else 0.0
 
 
 class ClientLoops:
