@@ -113,7 +113,7 @@ class SavedResults(msgspec.Struct, frozen=True):
         """Return the number of proven faults of each kind."""
         counts = dict.fromkeys((row.fault for row in self.fault_rows), 0)
         for row in self.fault_rows:
-            counts[row.fault] += row.proved
+            counts[row.fault] += row.proved and not row.unanswered
         return counts
 
 

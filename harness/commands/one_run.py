@@ -18,6 +18,7 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere
 from splitbrain.harness.heal import heal
 from splitbrain.harness.ledger import state_directory
+from splitbrain.harness.report.errors import error_shares
 from splitbrain.harness.report.text import render, sentence
 from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
@@ -78,7 +79,10 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
     except OSError as error:
         terminal.say(f"{directory.report} cannot be written: {error.strerror}")
     if terminal.json:
-        terminal.document({"run": str(directory.path), "tested": test.tested, **msgspec.to_builtins(results)})
+        errors = msgspec.to_builtins(error_shares(directory.history))
+        terminal.document(
+            {"run": str(directory.path), "tested": test.tested, "errors": errors, **msgspec.to_builtins(results)}
+        )
     else:
         *body, _ = text.split("\n")
         terminal.lines(body)

@@ -16,8 +16,11 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.record import Ended, Evidence, RecordedFault, is_proved, recorded_faults
 from splitbrain.harness.nemesis.specs import format_fault
+from splitbrain.harness.systems.client import is_answer
 
 _NS = 1e9
+_AROUND_NS = 2_000_000_000
+"""How long before and after a fault an answer shows that there was something to disturb: about an election."""
 _SLOW = 2.0
 """An operation is slow if it took this many times as long as the median of the run."""
 
@@ -48,7 +51,8 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     """One fault of a run. Times are in seconds since its start.
 
     `asked` is the request as `--nemesis` takes it, `resolved` what it became. `trouble` says why it could not be
-    applied, `lost` what had ceased to be in force before it was undone.
+    applied, `lost` what had ceased to be in force before it was undone. A fault is `unanswered` if no client got an
+    answer during it, or shortly before or after: it hit a cluster that was down anyway, and does not count.
     """
 
     fault: str
@@ -62,6 +66,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     effect: Effect = Effect()
     trouble: str | None = None
     lost: str | None = None
+    unanswered: bool = False
 
     @property
     def proved(self) -> bool:
@@ -95,6 +100,7 @@ def _row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         effect=effect,
         trouble=fault.start.error,
         lost=ended.lost,
+        unanswered=not impact.has_answer_around(begin_ns, None if stop is None else stop.completed_ns),
     )
 
 
@@ -106,6 +112,7 @@ class ClientImpact:
         self._begins: list[int] = []
         self._ends: list[int] = []
         self._types: list[str] = []
+        self._answers = sorted(event.time for event in events if is_answer(event))
         for event in events:
             if event.process == NEMESIS:
                 continue
@@ -121,6 +128,11 @@ class ClientImpact:
         self._longest_ns = max(durations, default=0)
         usual_ns = median([took for took, kind in zip(durations, self._types, strict=True) if kind == "ok"] or [0])
         self._slow_ns = _SLOW * usual_ns
+
+    def has_answer_around(self, begin_ns: int, end_ns: int | None) -> bool:
+        """Return whether a client got an answer in that period, or shortly before or after it."""
+        first = bisect_left(self._answers, begin_ns - _AROUND_NS)
+        return first < len(self._answers) and (end_ns is None or self._answers[first] <= end_ns + _AROUND_NS)
 
     def between(self, begin_ns: int, end_ns: int) -> dict[str, int]:
         """Return how the operations ended that were running at any time in that period, and how many were slow."""

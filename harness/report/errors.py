@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.formats import open_binary
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.oversight import ANSWERS
+from splitbrain.harness.systems.client import ANSWERS
 from splitbrain.harness.untrusted import BadRecord, require_file
 
 _MOST = 3
@@ -24,8 +24,19 @@ class _Completion(msgspec.Struct, frozen=True):
     error: str | None = None
 
 
+class ErrorShare(msgspec.Struct, frozen=True):
+    error: str
+    count: int
+    share: float
+
+
 def error_lines(history: Path) -> list[str]:
-    """Return the most frequent errors, each with its share of all operations; none if there is no history."""
+    shares = error_shares(history)
+    return [f"errors         {one.count} x {one.error} ({one.share:.1%} of operations)" for one in shares]
+
+
+def error_shares(history: Path) -> list[ErrorShare]:
+    """Return the most frequent errors and the rest, with their shares of all operations; none without a history."""
     counts: Counter[str] = Counter()
     operations = 0
     try:
@@ -37,8 +48,10 @@ def error_lines(history: Path) -> list[str]:
                     counts[error] += 1
     except (OSError, ValueError, BadRecord):
         return []
-    shares = [(count, count / max(operations, count), error) for error, count in counts.most_common(_MOST)]
-    return [f"errors         {count} x {short(error)} ({share:.1%} of operations)" for count, share, error in shares]
+    listed = counts.most_common(_MOST)
+    if rest := counts.total() - sum(count for _, count in listed):
+        listed.append(("other errors", rest))
+    return [ErrorShare(short(error), count, count / max(operations, count)) for error, count in listed]
 
 
 def _error(line: bytes) -> str | None:

@@ -89,7 +89,7 @@ def _fault(fault: FaultRow) -> list[str]:
     return [
         f"    {fault.begin:>6.1f} .. {end:>6} s  {fault.asked or fault.fault}: {fault.resolved}",
         f"{'':23}{evidence}",
-        f"{'':23}effect: {_effect(fault.effect)}",
+        f"{'':23}effect: {_effect(fault.effect)}{'; not counted: nothing was answered' * fault.unanswered}",
     ]
 
 

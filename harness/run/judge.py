@@ -24,7 +24,7 @@ from splitbrain.harness.nemesis.record import recorded_faults, still_served, uns
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.specs import is_skipped
 from splitbrain.harness.run.exits import Exit, unexplained
-from splitbrain.harness.run.oversight import ANSWERS, served_before
+from splitbrain.harness.run.oversight import served_before
 from splitbrain.harness.run.stalls import first_stall
 from splitbrain.harness.run.violation import (
     AnyViolation,
@@ -40,7 +40,7 @@ from splitbrain.harness.run.violation import (
 from splitbrain.harness.signature import Identity, without_details
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.client import Blocking
+from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -303,7 +303,14 @@ def _nemesis(names: Sequence[str], faults: Sequence[FaultRow]) -> Check:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))
     if not names:
         return Check(Verdict.VALID, "no faults were requested")
+    unanswered = Counter(row.fault for row in faults if row.unanswered)
+    counts -= unanswered
+    if missing := [name for name in names if not counts[name]]:
+        kinds = " or ".join(missing)
+        return Check(Verdict.UNKNOWN, f"inconclusive: nothing was answered during or around any {kinds}")
     took_place = ", ".join(f"{counts[name]} x {name}" for name in names)
+    if unanswered:
+        took_place += f", not counting {unanswered.total()} around which nothing was answered"
     return Check(Verdict.VALID, f"there is evidence of every fault: {took_place}")
 
 

@@ -8,17 +8,10 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
+from splitbrain.harness.systems.client import is_answer
 from splitbrain.harness.systems.cluster import FOREGROUND
 
 _POLL_S = 1.0
-
-ANSWERS = frozenset({"mismatch", "refused"})
-"""Failures by which the system answered, so that the operation was tested."""
-
-
-def is_answer(event: Event) -> bool:
-    """Return whether this is the answer of the system to a client."""
-    return event.process != NEMESIS and (event.type == "ok" or event.error in ANSWERS)
 
 
 async def watch(environment: Environment) -> None:

@@ -14,7 +14,7 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.nemesis.record import recorded_faults
-from splitbrain.harness.run.oversight import is_answer
+from splitbrain.harness.systems.client import is_answer
 from splitbrain.harness.systems.recipes import CONTENDED
 
 _LONGEST_GAP_NS = 1_500_000_000

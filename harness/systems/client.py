@@ -7,6 +7,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from splitbrain.checkers.history import NEMESIS, Event
+
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
     """The operation certainly did not happen; the message is a short code, as in the system's own table of errors."""
@@ -14,6 +16,15 @@ class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
 
 class Indefinite(Exception):  # noqa: N818
     """The operation may have happened, may yet happen, or may not."""
+
+
+ANSWERS = frozenset({"mismatch", "refused"})
+"""Failures by which the system answered, so that the operation was tested."""
+
+
+def is_answer(event: Event) -> bool:
+    """Return whether this is the answer of the system to a client."""
+    return event.process != NEMESIS and (event.type == "ok" or event.error in ANSWERS)
 
 
 COUNTED, GROWING = "counted", "growing"

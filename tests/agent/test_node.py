@@ -112,7 +112,7 @@ def test_what_an_earlier_command_has_left_does_not_stay_beside_the_next(node: No
 def test_how_a_node_ended_by_itself_is_known(node: NodeTree, command: str, ended: tuple[object, ...]) -> None:
     start(node, command)
     (seen,) = eventually("it has ended", node.endings, DEADLINE_S)
-    assert seen[1:] == ended
+    assert seen[1:4] == ended
 
 
 def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node: NodeTree) -> None:

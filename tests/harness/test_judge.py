@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import NemesisSpec
@@ -268,7 +269,63 @@ def test_the_report_lists_the_most_frequent_errors_of_clients(tmp_path):
         "4 x read: TypeError: \\x1b[1m (14.8% of operations)",
         "3 x read: timed out (11.1% of operations)",
         "2 x read: OSError (7.4% of operations)",
+        "1 x other errors (3.7% of operations)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("kills_s", "expected", "words"),
+    [
+        ([1], Verdict.VALID, "1 x kill"),
+        ([99], Verdict.VALID, "1 x kill"),
+        ([1, 50], Verdict.VALID, "1 x kill, not counting 1 around which nothing was answered"),
+        ([40, 50], Verdict.UNKNOWN, "nothing was answered during or around any kill"),
+    ],
+)
+def test_a_fault_of_a_cluster_that_answers_nobody_does_not_count(kills_s, expected, words):
+    kill = [*KILL, (NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, {"undone": True})]
+    seconds = [0, 0, *(second for second in kills_s for _ in kill), 100, 100]
+    timed = zip(events(*WRITE, *kill * len(kills_s), *READ), seconds, strict=True)
+    results = judge(a_test("kill"), SERVED, [structs.replace(event, time=s * 10**9) for event, s in timed], 1)
+    assert results.verdict == expected
+    assert results.checks["nemesis"].reason.endswith(words)
+
+
+def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
+    results = judge(a_test("kill"), Findings(unserved=[1]), events(*KILL, *WRITE), 1)
+    assert results.verdict == Verdict.UNKNOWN
+    assert "never served" in results.reason
+
+
+def test_a_violation_stays_one_although_somebody_else_has_killed_a_node():
+    findings = Findings(unserved=[1], interference="n1 was ended by SIGKILL")
+    assert verdict(a_test(), findings, *WRITE, *READ) == Verdict.UNKNOWN
+    assert verdict(a_test(), findings, *WRITE, *STALE) == Verdict.INVALID
+
+
+@pytest.mark.parametrize(
+    ("declared", "versions", "expected"),
+    [
+        (None, [(1, 2), (1, 2)], Verdict.VALID),
+        (None, [(1, 2), (1, 3)], Verdict.INVALID),
+        (None, [(1, 3), (2, 4)], Verdict.VALID),
+        (None, [(1, 3)], Verdict.VALID),
+        (None, [(0, 1), (0, 1)], Verdict.VALID),
+        (None, [(1, 4), (3, 2)], Verdict.INVALID),
+        ("growing", [(1, 2), (1, 3)], Verdict.VALID),
+        ("counted", [(1, 3)], Verdict.INVALID),
+    ],
+)
+def test_versions_count_updates_if_the_system_says_so_or_if_all_keys_began_with_one(declared, versions, expected):
+    steps = [
+        step
+        for key, own in enumerate(versions)
+        for value, version in enumerate(own)
+        for step in [(0, "invoke", "write", key, value), (0, "ok", "write", key, value, version)]
+    ]
+    workload = a_test().new_workload()
+    workload.versions = declared
+    assert workload.check(History.of_events(events(*steps)), Budget()).verdict == expected
 
 
 def test_a_run_whose_checker_crashed_is_unknown(monkeypatch):
