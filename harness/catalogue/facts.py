@@ -18,7 +18,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.checkers.stats import FaultPeriod, Statistics, statistics
 from splitbrain.harness import untrusted
-from splitbrain.harness.catalogue.first_version import TODAY, renamed_text
+from splitbrain.harness.catalogue.first_version import OLD, TODAY, renamed_text
 from splitbrain.harness.catalogue.row import Outcome
 from splitbrain.harness.environments.base import Node, Origin, Pair
 from splitbrain.harness.errors import OUT_OF_MEMORY
@@ -190,7 +190,7 @@ def load_results(directory: Path) -> SavedResults:
 def read_test(directory: Path) -> SavedTest:
     """Return `test.json`; an empty one if it is absent or invalid."""
     test = _saved_test(directory)
-    return msgspec.structs.replace(test, workload=TODAY) if test.workload and not test.system else test
+    return msgspec.structs.replace(test, workload=TODAY) if test.workload == OLD and not test.system else test
 
 
 def _saved_test(directory: Path) -> SavedTest:
