@@ -66,10 +66,18 @@ def _compile(modules: tuple[ModuleType, ...], jit: Callable[[str], Jit]) -> Func
     return names
 
 
+def _cached(function: Callable[..., Any]) -> object:
+    """Return the compiled function. Its machine code is kept on disk if numba finds a directory that it can write."""
+    try:
+        return numba.njit(cache=True)(function)
+    except RuntimeError:  # installed by root, say, and run by a user without a home
+        return numba.njit(function)
+
+
 def _jit_search(name: str) -> Jit:
     """Return how to compile a function of the search."""
     njit: Callable[..., Jit] = numba.njit
-    return njit(cache=True) if name in CALLED else njit(forceinline=True, no_cpython_wrapper=True)
+    return _cached if name in CALLED else njit(forceinline=True, no_cpython_wrapper=True)
 
 
 class Compiled(Loops):
@@ -79,7 +87,7 @@ class Compiled(Loops):
     word_bytes = 8
     most_open = 62  # operations are bits of a 64-bit word
     search = _compile(SEARCH, _jit_search)
-    register = _compile((register_kernel,), lambda _: numba.njit(cache=True))
+    register = _compile((register_kernel,), lambda _: _cached)
 
     def memory(self, sizes: Sizes) -> Memory:
         return FlatMemory(sizes)
