@@ -23,9 +23,16 @@ _GO = b"\xff Go buildinf:"
 """What every program has in it that was written in Go (see the package debug/buildinfo there)."""
 
 
+def find_library(root: Path = Path("/usr")) -> Path | None:
+    """Return the library, from where Debian, Fedora, Arch or `make install` put it; None if it is not installed."""
+    folders = ("lib/*", "lib64", "lib", "local/lib")
+    found = (path for folder in folders for path in sorted(root.glob(f"{folder}/faketime/libfaketimeMT.so.1")))
+    return next(found, None)
+
+
 def variables(directory: Path) -> dict[str, str] | None:
     """Return the environment variables of a process whose clock follows FILE; None if the library is not installed."""
-    library = next(iter(sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))), None)
+    library = find_library()
     if library is None:
         return None
     return {

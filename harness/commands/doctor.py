@@ -19,6 +19,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+from splitbrain.harness.agent.faketime import find_library
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
@@ -149,10 +150,10 @@ def _accepts(rule: tuple[str, ...]) -> str:
 
 
 def _faketime() -> str:
-    found = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")]
+    found = find_library()
     if not found:
         raise Missing("not installed")
-    return str(found[0])
+    return str(found)
 
 
 def _debootstrap() -> str:

@@ -41,6 +41,9 @@ class Etcd(System):
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
         ]
 
+    def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        return {"ETCD_UNSUPPORTED_ARCH": "arm64"}  # before 3.5 it does not start there otherwise
+
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus:
         client = EtcdClient(node)
         names = {member.id: member.name for member in client.ask("cluster/member/list", _Members).members}

@@ -22,9 +22,11 @@ _ROLES = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE N
 
 _START = """
 set -e
-PATH=$(echo /usr/lib/postgresql/*/bin):$PATH
+newest=$(printf '%s\\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
+PATH=${newest%/*}:$PATH
 # PostgreSQL refuses to run as root. Where the kernel allows that, we become another user in a namespace of our own.
-become="unshare --user --ipc --map-user=1000"
+# It must be one with an account, since initdb looks up its name.
+become="unshare --user --ipc --map-user=$(id -u postgres 2>/dev/null || id -u nobody)"
 if ! $become true 2>/dev/null; then
     # libfaketime, if it is loaded, shares memory with the programs that are started, and another user has no access.
     become="env -u FAKETIME_SHARED -u LD_PRELOAD setpriv --reuid=postgres --regid=postgres --clear-groups"

@@ -85,3 +85,12 @@ def test_a_process_that_does_not_read_its_clock_is_no_evidence(
 
 def test_a_process_without_the_library_is_out_of_reach(tmp_path: Path) -> None:
     assert "has not loaded libfaketime" in str(faketime.obstacle(os.getpid(), tmp_path))
+
+
+@pytest.mark.parametrize("folder", ["lib/aarch64-linux-gnu", "lib64", "lib", "local/lib"])
+def test_the_library_is_found_where_distributions_put_it(tmp_path: Path, folder: str) -> None:
+    assert faketime.find_library(tmp_path) is None
+    library = tmp_path / folder / "faketime" / "libfaketimeMT.so.1"
+    library.parent.mkdir(parents=True)
+    library.touch()
+    assert faketime.find_library(tmp_path) == library
