@@ -22,7 +22,11 @@ for unit; do :; done
 alive() { [ -s pid ] && kill -0 "$(cat pid)" 2>/dev/null; }
 launch() { setsid sleep 600 >/dev/null 2>&1 & echo $! >pid; }
 case $1 in
-start) alive || launch ;;
+start)
+    [ ! -e limit-hit ] || { echo "Start request repeated too quickly." >&2; exit 1; }
+    [ ! -e late ] || [ "$2" = --no-block ] || { echo "A timeout was exceeded." >&2; exit 1; }
+    alive || launch ;;
+reset-failed) rm -f limit-hit ;;
 stop) ! alive || kill -9 "$(cat pid)"; : >pid ;;
 show) [ ! -s pid ] || alive || launch; cat pid 2>/dev/null || echo 0 ;;
 is-active) alive ;;
@@ -87,3 +91,26 @@ def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, direct
     assert clean(directory)[0] == "stop of demo"
     assert not is_active()
     assert clean(directory) == []
+
+
+@pytest.mark.parametrize("trouble", ["limit-hit", "late"])
+def test_a_unit_starts_that_was_started_often_or_is_ready_late(systemd: Path, directory: Path, trouble: str) -> None:
+    subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
+    service = Service("demo", directory)
+    for start in (lambda: service.start([], directory, directory, {}), lambda: clean(directory)):
+        service.kill(DEADLINE_S)
+        systemd.with_name(trouble).touch()
+        start()
+        assert is_active()
+
+
+def test_a_step_of_cleaning_that_fails_stops_no_other_and_can_be_repeated(systemd: Path, directory: Path) -> None:
+    (directory / "found.service").write_text("start demo\n")
+    fakes = {"iptables-save": "printf '*filter\\n:SB-12345678-a - [0:0]\\nCOMMIT\\n'", "iptables-restore": "exit 4"}
+    for name, script in fakes.items():
+        systemd.with_name(name).write_text(f"#!/bin/sh\n{script}\n")
+        systemd.with_name(name).chmod(0o755)
+    with pytest.raises(subprocess.CalledProcessError):
+        clean(directory)
+    assert is_active()
+    assert directory.exists()

@@ -124,6 +124,16 @@ def test_the_ssh_configuration_fills_in_what_is_missing(own_home: Path) -> None:
     assert (str(found), found.identities) == ("alice@192.0.2.7:2200", (str(own_home / ".ssh" / "id"),))
 
 
+def test_the_ssh_configuration_may_include_other_files(own_home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (own_home / ".ssh" / "config").write_text(f"Include {own_home}/*.conf\nHost *\n  User bob\n")
+    (own_home / "lab.conf").write_text("Host first\n  HostName 192.0.2.7\n  Port 2200\n")
+    (own_home / "lab.conf").chmod(0o600)
+    assert str(endpoint(SshHost("n1", "first"), SshAccess())) == "bob@192.0.2.7:2200"
+    monkeypatch.setenv("PATH", str(own_home))
+    with pytest.raises(UsageError, match=r"has an Include.*install the package openssh-client"):
+        endpoint(SshHost("n1", "first"), SshAccess())
+
+
 def test_options_take_precedence_over_the_ssh_configuration(own_home: Path, tmp_path: Path) -> None:
     (own_home / ".ssh" / "config").write_text("Host first\n  Port 2200\n  User alice\n  IdentityFile ~/.ssh/id\n")
     (tmp_path / "mine").touch()

@@ -11,7 +11,10 @@ from __future__ import annotations
 import getpass
 import logging
 import os
+import re
+import shutil
 import socket
+import subprocess
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
 _KNOWN_HOSTS = (Path("/etc/ssh/ssh_known_hosts"), Path("~/.ssh/known_hosts"))
 _CONFIG = Path("~/.ssh/config")
 _SSH_PORT = 22
+_CONFIG_DEADLINE_S = 10.0
 
 
 class SshAccess(msgspec.Struct, frozen=True):
@@ -72,8 +76,8 @@ def endpoint(host: SshHost, access: SshAccess) -> Endpoint:
 
     path = _CONFIG.expanduser()
     try:
-        config = (SSHConfig.from_path(str(path)) if path.exists() else SSHConfig()).lookup(host.host)
-    except (SSHException, OSError, ValueError) as error:
+        config = SSHConfig.from_text(_configuration(path, host.host)).lookup(host.host)
+    except (SSHException, OSError, ValueError, subprocess.TimeoutExpired) as error:
         raise UsageError(f"{path} cannot be read: {error}") from error
     configured = [os.path.expanduser(name) for name in config.get("identityfile", [])]
     identities = [str(access.identity)] if access.identity else configured
@@ -83,6 +87,20 @@ def endpoint(host: SshHost, access: SshAccess) -> Endpoint:
         port=host.port or int(config.get("port", _SSH_PORT)),
         identities=tuple(name for name in identities if Path(name).exists()),
     )
+
+
+def _configuration(path: Path, host: str) -> str:
+    """Return the text of the configuration. paramiko ignores `Include`, so OpenSSH resolves one that has any."""
+    text = path.read_text(encoding="utf-8") if path.exists() else ""
+    if not re.search(r"(?im)^\s*include[\s=]", text):
+        return text
+    if shutil.which("ssh") is None:
+        raise UsageError(f"{path} has an Include, which only ssh can follow: install the package openssh-client")
+    command = ["ssh", "-G", "-T", "-F", str(path), "--", host]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=_CONFIG_DEADLINE_S, check=False)
+    if done.returncode:
+        raise ValueError(" ".join(done.stderr.split()))
+    return "\n".join(re.findall(r"(?m)^(?:hostname|port|user|identityfile) .*", done.stdout))
 
 
 def node_address(host: SshHost, reached: Endpoint) -> str:

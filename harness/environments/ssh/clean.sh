@@ -118,8 +118,15 @@ restore_services() {
     find "$directory" -name found.service | while read -r file; do
         read -r verb unit <"$file" || continue
         systemctl kill --signal=CONT "$unit" 2>/dev/null || true
-        if systemctl is-active --quiet "$unit"; then now=start; else now=stop; fi
-        [ "$now" = "$verb" ] || { systemctl "$verb" "$unit" && echo "$verb of $unit"; }
+        if [ "$verb" = stop ]; then
+            # Also if it is not active: it may still be starting.
+            if systemctl is-active --quiet "$unit"; then echo "stop of $unit"; fi
+            systemctl stop "$unit"
+        elif ! systemctl is-active --quiet "$unit"; then
+            systemctl reset-failed "$unit" 2>/dev/null || true # or systemd refuses a unit that was started often
+            systemctl start --no-block "$unit" # it may not become ready before its peers are back
+            echo "start of $unit"
+        fi
     done
 }
 
@@ -135,8 +142,13 @@ remove_directory() {
     echo "removed $directory"
 }
 
-kill_processes
-restore_services
-remove_chains
-unmount_all
+# A step that fails does not keep the others from being tried. Chains go first, and again when no agent can add one.
+set +e
+failed=
+for step in remove_chains kill_processes remove_chains restore_services unmount_all; do
+    (set -e; "$step") # not in a condition, where the shell would ignore -e
+    [ $? = 0 ] || failed=yes
+done
+set -e
+[ -z "$failed" ] || exit 1 # the directory stays, since it tells the next attempt what to do
 remove_directory

@@ -8,14 +8,15 @@ Not responsible for keys (`access`), or for what is installed on a machine (`mac
 from __future__ import annotations
 
 import asyncio
+import io
 import math
 import shlex
 import socket
 import threading
 import time
+import zipfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -52,6 +53,15 @@ _SILENCE_MS = 20_000
 """How long the kernel waits for an acknowledgement: paramiko's keepalives expect no reply."""
 
 _CHUNK_BYTES = 1 << 16
+
+_MARK = "--splitbrain-begins--"
+_MARKED = ("exec", "sh", "-c", 'printf %s "$1"; printf %s "$1" >&2; shift; exec "$@"', "sh", _MARK)
+"""Runs a command after printing a mark. Whatever precedes that comes from the login shell, such as a greeting."""
+
+_UNPACK = (
+    "import io, os, sys, zipfile; os.chdir(sys.argv[1]); "
+    "zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())).extractall()"
+)
 
 
 class _Unreachable(Exception):  # noqa: N818
@@ -285,13 +295,14 @@ class SshConnection:
         transport = self._transport()
         try:
             channel = transport.open_session(timeout=_DEADLINE_S)
-            channel.exec_command(shlex.join(command))
+            channel.exec_command(shlex.join([*_MARKED, *command]))
         except (SSHException, OSError, EOFError) as error:
             # paramiko reports a lost connection in many ways
             transport.join(_LOSS_S)
             if transport.is_alive():
                 raise
             raise ConnectionResetError("the connection was lost") from error
+        _skip_greeting(channel)
         return channel
 
     def _transport(self) -> paramiko.Transport:
@@ -302,32 +313,18 @@ class SshConnection:
 
     # -- files
 
-    async def upload(self, files: Mapping[str, bytes], directory: str) -> None:
-        """Write the files (path below `directory` -> content) and the directories they need."""
-        folders = sorted({str(folder) for path in files for folder in PurePosixPath(path).parents})
+    async def upload(self, files: Mapping[str, bytes], directory: str, python: str = "python3") -> None:
+        """Write the files (path below `directory` -> content) and the directories they need.
 
-        def write(sftp: paramiko.SFTPClient) -> None:
-            for folder in folders:
-                _make_directory(sftp, f"{directory}/{folder}")
+        The machine's `python` unpacks them. SFTP would fail if the login shell prints anything.
+        """
+        packed = io.BytesIO()
+        with zipfile.ZipFile(packed, "w") as archive:
             for path, content in files.items():
-                with sftp.open(f"{directory}/{path}", "wb") as file:
-                    file.write(content)  # not pipelined, or paramiko would ignore errors of the last writes
-
-        await self._with_sftp(f"write to {directory}", write)
-
-    async def _with_sftp(self, what: str, work: Callable[[paramiko.SFTPClient], T]) -> T:
-        def transfer() -> T:
-            from paramiko import SFTPClient
-
-            sftp = SFTPClient.from_transport(self._transport())
-            assert sftp is not None
-            with closing(sftp):
-                channel = sftp.get_channel()
-                assert channel is not None
-                channel.settimeout(_FILES_DEADLINE_S)
-                return work(sftp)
-
-        return await self._in_thread(what, transfer, _FILES_DEADLINE_S)
+                archive.writestr(path, content)
+        ended = await self._execute((python, "-I", "-c", _UNPACK, directory), _FILES_DEADLINE_S, packed.getvalue())
+        if ended.status != 0:
+            raise self._failure(f"write to {directory}: {ended.last_line()}")
 
     # -- threads and exceptions
 
@@ -364,14 +361,21 @@ def _exchange(channel: paramiko.Channel, stdin: bytes) -> _Exit:
 
 def _stderr(channel: paramiko.Channel) -> bytes:
     """Return what the command printed to stderr, of which paramiko buffers up to two megabytes."""
-    return b"".join(iter(lambda: channel.recv_stderr(_CHUNK_BYTES), b""))
+    return b"".join(iter(lambda: channel.recv_stderr(_CHUNK_BYTES), b"")).rpartition(_MARK.encode())[2]
 
 
-def _make_directory(sftp: paramiko.SFTPClient, path: str) -> None:
-    try:
-        sftp.mkdir(path)
-    except OSError:
-        sftp.stat(path)  # it existed already; if not, this raises the reason
+def _skip_greeting(channel: paramiko.Channel) -> None:
+    """Read up to where the command's own output begins. Raises OSError if the login never gets to the command."""
+    channel.settimeout(_DEADLINE_S)
+    greeting, end = bytearray(), _MARK.encode()
+    while not greeting.endswith(end):
+        if not (byte := channel.recv(1)):
+            if not channel.eof_received:
+                raise ConnectionResetError("the connection was lost")
+            said = _Exit(0, bytes(greeting), _stderr(channel)).last_line()
+            raise OSError(f"the login runs no commands ({said}): choose a user with a shell")
+        greeting += byte
+    channel.settimeout(None)
 
 
 def _limit(deadline_s: float) -> str:

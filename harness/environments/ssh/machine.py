@@ -67,7 +67,7 @@ async def install(connection: SshConnection, directory: str) -> None:
     abi, python = await _python(connection)
     files = await program(abi)
     await connection.run("mkdir", "-m", "0700", "--", directory)
-    await connection.upload(files, await _make_venv(connection, python, directory))
+    await connection.upload(files, await _make_venv(connection, python, directory), python)
     await connection.run(*with_variables(directory, interpreter(directory), "-P", "-c", _IMPORTS), as_root=True)
 
 
