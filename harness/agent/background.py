@@ -23,6 +23,7 @@ from .traffic import Traffic
 
 PERIOD_S = 0.1
 _PAGE_BYTES = 4096
+_RESERVED_SHARE = 0.1
 _TOUCH_PERIOD_S = 1.0
 _COUNT_PERIOD_S = 0.02
 
@@ -41,14 +42,25 @@ def slow(process: Process, share: float) -> None:
 
 
 def memory(megabytes: int, own: Path) -> None:
-    """Hold that much memory, and touch every page of it regularly so that it stays resident."""
+    """Take that much memory, as far as the machine can spare it, and touch it regularly so that it stays resident."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    # If memory runs out all the same, the kernel is to end this process, and not somebody's database.
+    Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
     _replace(own, {"kilobytes": resident_kilobytes("self")})
-    held = bytearray(megabytes << 20)
+    held: list[bytearray] = []
     while True:
-        for offset in range(0, len(held), _PAGE_BYTES):
-            held[offset] = 1
+        # Little by little, since the nodes that share a machine take theirs at the same time.
+        while len(held) < megabytes and can_spare(Path("/proc/meminfo").read_text(encoding="ascii")):
+            held.append(bytearray(b"\1") * (1 << 20))
+        for megabyte in held:
+            megabyte[::_PAGE_BYTES] = megabyte[::_PAGE_BYTES]
         time.sleep(_TOUCH_PERIOD_S)
+
+
+def can_spare(meminfo: str) -> bool:
+    """Return whether a machine with this text in /proc/meminfo has more memory available than its reserve."""
+    kilobytes = {name: int(number) for name, number, *_ in map(str.split, meminfo.splitlines())}
+    return kilobytes["MemAvailable:"] > _RESERVED_SHARE * kilobytes["MemTotal:"]
 
 
 def packets(number: int, traffic: Traffic, seed: int, counts: Path) -> None:

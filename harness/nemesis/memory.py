@@ -49,7 +49,7 @@ class MemoryFault(NodeFault, frozen=True, kw_only=True):
     capability = Capability.MEMORY
     may_break = "other programs on the machine, if it cannot spare the memory"
     choices = {"target": WEIGHTS}
-    parameters = {"size": size_megabytes("128M")}
+    parameters = {"size": size_megabytes("128M", most=16 * 1024)}
     injection = MemoryTaken
 
     size: float = parameters["size"].usual

@@ -36,7 +36,8 @@ class Parameter(msgspec.Struct, frozen=True):
             raise ValueError(f"{text} is not a number such as {self.example}")
         value = float(Decimal(match[1]) * _exactly(self.unit[match[2]]))
         if not self.least <= value <= self.most:
-            raise ValueError(f"{text} is out of range; a typical value is {self.example}")
+            limit = f", and the limit {self.write(self.most)}" if value > self.most else ""
+            raise ValueError(f"{text} is out of range; a typical value is {self.example}{limit}")
         return value
 
     def write(self, value: float) -> str:
@@ -69,8 +70,8 @@ def rate_kbit(example: str) -> Parameter:
     return Parameter(_KBIT, example, 1.0)
 
 
-def size_megabytes(example: str) -> Parameter:
-    return Parameter(_MEGABYTES, example, 1.0)
+def size_megabytes(example: str, most: float = 1e12) -> Parameter:
+    return Parameter(_MEGABYTES, example, 1.0, most)
 
 
 def factor(example: str, least: float, most: float) -> Parameter:

@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.agent.background import can_spare
 from splitbrain.harness.agent.filters import FilterError, Filters
 from splitbrain.harness.agent.measurements import DiskCounts
 from splitbrain.harness.agent.probe import Probe
@@ -212,8 +213,15 @@ def test_memory_is_taken_until_it_is_released(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         line.ask("memory", megabytes=32)
         eventually("the memory is taken", lambda: resident_megabytes() >= 32, DEADLINE_S)
+        taker = Process(tmp_path / "memory.pid").state()
+        assert Path(f"/proc/{taker.pid}/oom_score_adj").read_text() == "1000\n", "the kernel ends it first"
         line.ask("memory", megabytes=0)
         assert Process(tmp_path / "memory.pid").state() is None
+
+
+def test_a_tenth_of_the_memory_is_left_to_others() -> None:
+    meminfo = "MemTotal:  1000 kB\nMemFree:  5 kB\nMemAvailable:  {} kB\nHugePages_Total:  0\n"
+    assert [can_spare(meminfo.format(available)) for available in (101, 100)] == [True, False]
 
 
 def test_files_are_replaced_atomically_and_read_in_chunks(tmp_path: Path) -> None:

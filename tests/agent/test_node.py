@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.agent.keeper import MOST_LOG_BYTES, read_log, shorten_log
 from splitbrain.harness.agent.node import NodeTree, ending
 from splitbrain.harness.agent.process import state_of
 from waiting import eventually
@@ -140,3 +141,25 @@ def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent
     eventually("it is an orphan", lambda: state_of(server).parent == node.state().parent, DEADLINE_S)
     os.kill(server, signal.SIGKILL)
     assert eventually("it has ended", node.endings, DEADLINE_S) == [ending(server, -signal.SIGKILL)]
+
+
+def test_a_long_log_keeps_its_beginning_and_its_end_while_the_node_runs(node: NodeTree, tmp_path: Path) -> None:
+    log = tmp_path / "node.log"
+    flood = f"echo first; yes chatter | head -c {4 * MOST_LOG_BYTES}; : >flooded"
+    start(node, f"{flood}; until [ -e go ]; do sleep 0.02; done; echo last; exec sleep 600")
+    eventually("it has flooded", (tmp_path / "flooded").exists, DEADLINE_S)
+    eventually("the log is short", lambda: log.stat().st_size <= MOST_LOG_BYTES, DEADLINE_S)
+    (tmp_path / "go").touch()
+    eventually("the log goes on", lambda: read_log(log).endswith(b"last\n"), DEADLINE_S)
+    assert read_log(log).startswith(b"first\nchatter\n")
+    assert read_log(log).count(b"the middle of this log was removed") == 1
+
+
+@pytest.mark.parametrize("size", [0, MOST_LOG_BYTES, MOST_LOG_BYTES + 1])
+def test_a_log_is_read_as_it_would_be_shortened(tmp_path: Path, size: int) -> None:
+    log, whole = tmp_path / "node.log", os.urandom(size)
+    log.write_bytes(whole)
+    read = read_log(log)
+    shorten_log(log)
+    assert (read == log.read_bytes(), read == whole) == (True, size <= MOST_LOG_BYTES)
+    assert (read[:99], read[-99:]) == (whole[:99], whole[-99:])

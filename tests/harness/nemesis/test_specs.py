@@ -85,6 +85,7 @@ def test_a_list_is_read():
         ("clock:rate:offset=2s", ["offset is a parameter of clock:offset, not of rate"]),
         ("disk:full:delay=3s", ["delay is a parameter of disk:slow"]),
         ("slow:quota:share=50%", ["share is a parameter of slow:duty"]),
+        ("memory:size=17G", ["out of range", "the limit 16384M"]),
         ("clock:offset=99999999999s", ["out of range"]),
         ("packets:delay=1ms:jitter=500ms", ["jitter must not exceed the delay, which is 1 ms"]),
         ("kill:interval=0", ["kill:interval=0", "greater than 0"]),
