@@ -82,6 +82,13 @@ def test_a_running_cluster_is_broken_from_beside_and_restored(cluster: Mapping[s
             assert environment.now_ns() < deadline_ns, f"not all hear {count}"
             await environment.sleep(0.05)
 
+    async def second_run_is_refused() -> None:
+        second = AttachEnvironment(cluster, print, StaticGossip())
+        with pytest.raises(UsageError, match=f"in use by another run, whose agent is splitbrain-{environment._token}"):
+            await second.setup()
+        assert await second.teardown()
+        await AttachEnvironment.reclaim(second.remains(), pytest.fail)  # it undoes no fault of the first
+
     async def main() -> None:
         try:
             await environment.setup()
@@ -94,6 +101,7 @@ def test_a_running_cluster_is_broken_from_beside_and_restored(cluster: Mapping[s
             await each_hears(0)
             await environment.pause("n2")
             await environment.kill("n1")
+            await second_run_is_refused()
         finally:
             environment._detach()  # as if the harness were killed: nothing is undone
 

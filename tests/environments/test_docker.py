@@ -188,6 +188,16 @@ def test_ports_are_published_on_localhost_if_addresses_are_unreachable(
 
 
 @pytest.mark.docker
+def test_an_engine_whose_ports_are_out_of_reach_is_refused(
+    echo: System, session: Session, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(docker_environment, "_reachable", lambda address: False)
+    monkeypatch.setattr(docker_environment, "_greeting", lambda address: b"")  # as at the near end of a tunnel
+    with pytest.raises(UsageError, match="cannot be reached from here: set DOCKER_HOST"):
+        session(DockerEnvironment(("n1",), print, echo), pytest.fail)
+
+
+@pytest.mark.docker
 def test_libfaketime_shifts_the_wall_clock_of_any_program(echo: System, ask: Ask, session: Session) -> None:
     environment = DockerEnvironment(("n1",), print, echo, clock="libfaketime")
 

@@ -17,11 +17,11 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from splitbrain.harness.environments.agent_link import Channel
 from splitbrain.harness.environments.agents import PREFIX
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.concurrency import all_of
 from splitbrain.harness.environments.docker import containers, engine, neighbours, programs
+from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import node_image
@@ -46,27 +46,17 @@ class AttachEnvironment(WholeContainers):
     def __init__(self, hosts: Mapping[Node, str], say: Callable[[str], None], system: System) -> None:
         super().__init__(tuple(hosts), say, system)
         self._hosts = hosts
-        self._engine = DockerEngine()
-        self._reachable_at: dict[Node, tuple[str, int]] = {}
-
-    @classmethod
-    def unavailable(cls) -> str | None:
-        return engine.unavailable()
-
-    def address(self, node: Node) -> tuple[str, int]:
-        return self._reachable_at[node]
+        self._has_agents = False
 
     def _program(self, node: Node) -> str:
         return self._hosts[node]
-
-    def _agent(self, node: Node) -> str:
-        return _agent(self._token, node)
 
     # -- setup and teardown
 
     async def setup(self) -> None:
         if (reason := await asyncio.to_thread(self.unavailable)) is not None:
             raise UsageError(reason)
+        await all_of(map(self._require_unused, self.nodes))
         looks = await all_of(self._do("look at", node, neighbours.look) for node in self.nodes)
         found = dict(zip(self.nodes, looks, strict=True))
         network = _shared_network(found)
@@ -75,13 +65,29 @@ class AttachEnvironment(WholeContainers):
             self._locations[node] = NodeLocation(node, address, self._system.port, f"{containers.VOLUME}/{node}")
         await all_of(self._reach(node, found[node]) for node in self.nodes)
         image = await node_image(self._engine, self.say, os.environ.get(VARIABLE))
+        self._has_agents = True
         await all_of(self._place_agent(node, image) for node in self.nodes)
+        await all_of(map(self._require_unused, self.nodes))  # another run may have begun at the same time
         await self._attach()
+
+    async def _require_unused(self, node: Node) -> None:
+        """Raise `UsageError` if another run uses the container: each would see, and undo, the faults of the other."""
+        if others := await self._do("look at", node, partial(neighbours.other_agents, agent=self._container(node))):
+            raise UsageError(
+                f"--hosts: the container {self._hosts[node]} is in use by another run, whose agent is {others[0]}: "
+                "wait for its end, or run `splitbrain heal` if it was killed"
+            )
 
     async def _reach(self, node: Node, neighbour: neighbours.Neighbour) -> None:
         """Find out how the harness reaches the service: at the container's address, or at a published port."""
         own = (self._locations[node].address, self._system.port)
-        ways = dict.fromkeys([own, neighbour.published.get(self._system.port, own)])
+        machine = await asyncio.to_thread(engine.machine_address)
+        ways = [own] if machine == engine.LOOPBACK or containers.is_routed(own[0]) else []
+        if (published := neighbour.published.get(self._system.port)) is not None:
+            host, port = published
+            ways.append((machine if host in ("", "0.0.0.0", "::", engine.LOOPBACK) else host, port))
+        if not ways:
+            raise UsageError(f"--hosts: the container {self._hosts[node]} is on {machine}: publish its port {own[1]}")
         for way in ways:
             if await asyncio.to_thread(_answers, way):
                 self._reachable_at[node] = way
@@ -92,7 +98,7 @@ class AttachEnvironment(WholeContainers):
     async def _place_agent(self, node: Node, image: str) -> None:
         create = partial(
             neighbours.create_agent,
-            name=self._agent(node),
+            name=self._container(node),
             image=image,
             beside=self._hosts[node],
             labels={LABEL: self._token},
@@ -100,6 +106,8 @@ class AttachEnvironment(WholeContainers):
         await self._engine.call(f"create the agent of {node}", create, _DEADLINE_S, creates=True)
 
     async def teardown(self) -> bool:
+        if not self._has_agents:  # a container that is paused or killed is somebody else's work
+            return True
         await self._begin_teardown()
         self._detach()
         try:
@@ -124,10 +132,6 @@ class AttachEnvironment(WholeContainers):
 
     # -- nodes
 
-    async def _open_channel(self, node: Node, command: list[str]) -> Channel:
-        open_channel = partial(containers.ExecChannel, container=self._agent(node), command=command)
-        return await self._engine.open(f"reach the agent of {node}", open_channel)
-
     async def start(self, node: Node) -> None:
         """Start the container if it is not running. Then its network is new, and needs the agent and its filters."""
         if (await self._do("look at", node, programs.state_of)).pid is not None:
@@ -138,7 +142,7 @@ class AttachEnvironment(WholeContainers):
             raise EnvironmentFailure(
                 f"{node}: its address was {address} before it was started again: give it a fixed one"
             )
-        join = partial(neighbours.join_again, name=self._agent(node))
+        join = partial(neighbours.join_again, name=self._container(node))
         await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
         for kind, installed in self._filtered.items():
             if (wanted := installed.get(node)) is not None:
@@ -153,17 +157,12 @@ class _Remains(msgspec.Struct, frozen=True):
     host: str | None = None
 
 
-def _agent(token: str, node: Node) -> str:
-    """Return the name of the container of a node's agent."""
-    return f"splitbrain-{token}-{node}"
-
-
 async def _restore(engine: DockerEngine, token: str, hosts: Mapping[Node, str], say: Callable[[str], None]) -> None:
     """Undo everything that was done to the containers. Raises the first failure after trying all."""
 
     async def restore(node: Node) -> None:
         work = partial(
-            neighbours.restore, agent=_agent(token, node), prefix=f"{PREFIX}-{token}-{node}", name=hosts[node]
+            neighbours.restore, agent=agent_container(token, node), prefix=f"{PREFIX}-{token}-{node}", name=hosts[node]
         )
         for line in await engine.call(f"restore {hosts[node]}", work, _DEADLINE_S):
             say(line)

@@ -7,6 +7,7 @@ import os
 import shutil
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -77,9 +78,13 @@ async def image_id(engine: DockerEngine, name: str) -> str | None:
 
 async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> None:
     """Pull the image, after a request that fails quickly if there is no registry."""
-    await engine.call(
-        "ask a registry", lambda client: client.images.get_registry_data(name).id, deadline_s=_REGISTRY_DEADLINE_S
-    )
+    from docker.errors import NotFound
+
+    def ask(client: DockerClient) -> None:
+        with suppress(NotFound):  # Podman does not know this request
+            client.images.get_registry_data(name)
+
+    await engine.call("ask a registry", ask, deadline_s=_REGISTRY_DEADLINE_S)
     async with reporting(say, f"pulling {name}"):
         await engine.call(f"pull {name}", lambda client: client.images.pull(name).id, deadline_s=_PULL_DEADLINE_S)
 

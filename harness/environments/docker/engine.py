@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections.abc import Callable
 from contextlib import closing
 from typing import TYPE_CHECKING, TypeVar
+from urllib.parse import urlsplit
 
 from splitbrain.harness.environments.concurrency import in_thread
-from splitbrain.harness.errors import EnvironmentFailure, missing_package
+from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 
 if TYPE_CHECKING:
     from docker import DockerClient
 
 T = TypeVar("T")
+LOOPBACK = "127.0.0.1"
 _DEADLINE_S = 15.0
 _PROBE_TIMEOUT_S = 3
 
@@ -81,23 +84,45 @@ class DockerEngine:
             raise EnvironmentFailure(f"docker: {what}: {first_line(error)}") from error
 
     def _client(self, timeout_s: float) -> DockerClient:
-        import docker
-
-        client = docker.from_env(version=self._version, timeout=max(1, int(timeout_s)))
+        client = _connect(max(1, int(timeout_s)), self._version)
         self._version = client.api.api_version
         return client
+
+
+def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
+    """Return a client that speaks that version of the API, by default the engine's own."""
+    from docker import from_env
+    from docker.constants import MINIMUM_DOCKER_API_VERSION
+
+    if version is None:  # the SDK would ask by itself, but before it can be told to ignore the variables below
+        with closing(_connect(timeout_s, MINIMUM_DOCKER_API_VERSION)) as first:
+            version = first.api.version(api_version=False).get("ApiVersion", MINIMUM_DOCKER_API_VERSION)
+    client = from_env(version=version, timeout=timeout_s)
+    client.api.trust_env = False  # REQUESTS_CA_BUNDLE would replace the engine's own CA, and http_proxy divert calls
+    return client
+
+
+def machine_address() -> str:
+    """Return the address of the engine's machine, where it publishes ports. Blocks on the resolver."""
+    named = os.environ.get("DOCKER_HOST", "")
+    url = urlsplit(named if "://" in named else f"tcp://{named}")
+    if url.scheme not in ("tcp", "http", "https", "ssh") or url.hostname in (None, "0.0.0.0", "::1"):
+        return LOOPBACK
+    try:
+        return socket.gethostbyname(str(url.hostname))
+    except OSError as error:
+        raise UsageError(f"DOCKER_HOST={named}: {url.hostname} has no IPv4 address: name the engine by one") from error
 
 
 def unavailable() -> str | None:
     """Return in one line why no engine can be used, with the next step; None if one answers."""
     try:
         # The folder `docker` of a checkout can be imported too, so the name alone proves nothing.
-        from docker import from_env
         from docker.errors import DockerException
     except ImportError as error:
         return missing_package(error) or str(error)
     try:
-        with closing(from_env(timeout=_PROBE_TIMEOUT_S)) as client:
+        with closing(_connect(_PROBE_TIMEOUT_S)) as client:
             client.ping()
     except (DockerException, OSError) as error:
         host = os.environ.get("DOCKER_HOST", "the default socket")
@@ -111,11 +136,10 @@ def identity() -> str | None:
     The data directory is part of it, because several engines on one machine may share the machine's id. Podman has no
     identity: it returns a new id for each request.
     """
-    from docker import from_env
     from docker.errors import DockerException
 
     try:
-        with closing(from_env(timeout=_PROBE_TIMEOUT_S)) as client:
+        with closing(_connect(_PROBE_TIMEOUT_S)) as client:
             first, second = (client.info() for _ in range(2))
     except (DockerException, OSError):
         return None

@@ -17,6 +17,8 @@ from splitbrain.harness.errors import UsageError
 if TYPE_CHECKING:
     from docker import DockerClient
 
+_BESIDE = "splitbrain.beside"
+"""The label of an agent's container that has the id of its neighbour."""
 _KILLED = 128 + 9
 _REMOVE_FILTERS = """
 import sys
@@ -52,7 +54,7 @@ def look(client: DockerClient, name: str) -> Neighbour:
         raise UsageError(f"--hosts: the container {name} has no network of its own, but the mode {mode}")
     ports = found["NetworkSettings"]["Ports"] or {}
     published = {
-        int(port.partition("/")[0]): (ends[0]["HostIp"].replace("0.0.0.0", "127.0.0.1"), int(ends[0]["HostPort"]))
+        int(port.partition("/")[0]): (ends[0]["HostIp"], int(ends[0]["HostPort"]))
         for port, ends in ports.items()
         if ends and port.endswith("/tcp")
     }
@@ -66,13 +68,25 @@ def create_agent(client: DockerClient, name: str, image: str, beside: str, label
     client.containers.create(
         image,
         name=name,
-        labels=dict(labels),
+        labels={**labels, _BESIDE: client.api.inspect_container(beside)["Id"]},
         cap_drop=["ALL"],
         cap_add=["NET_ADMIN"],
         security_opt=["no-new-privileges"],
         network_mode=f"container:{beside}",
         mounts=[Mount(target=VOLUME, source=None, labels=dict(labels))],
     ).start()
+
+
+def other_agents(client: DockerClient, name: str, agent: str) -> list[str]:
+    """Return the names of the agents beside the container, apart from `agent`."""
+    from docker.errors import NotFound
+
+    try:
+        label = f"{_BESIDE}={client.api.inspect_container(name)['Id']}"
+    except NotFound:
+        return []
+    found = client.api.containers(all=True, filters={"label": label})
+    return sorted({one["Names"][0].lstrip("/") for one in found} - {agent})
 
 
 def join_again(client: DockerClient, name: str) -> None:
@@ -95,6 +109,8 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str) -> list[st
     try:
         state: dict[str, Any] = client.api.inspect_container(name)["State"]
     except NotFound:
+        return done
+    if other_agents(client, name, agent):  # then its state is the work of their run
         return done
     if state["Paused"]:
         client.api.unpause(name)

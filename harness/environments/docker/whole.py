@@ -18,10 +18,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import CpuQuota, Ending, Listener, PortUse
 from splitbrain.harness.agent.node import ending
-from splitbrain.harness.environments.agents import AgentEnvironment
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import programs
-from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.base import EngineEnvironment
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -32,7 +31,7 @@ _LOG = "node.log"
 _DEADLINE_S = 30.0
 
 
-class WholeContainers(AgentEnvironment):
+class WholeContainers(EngineEnvironment):
     """What is done to the containers of nodes. A subclass provides them, and the agents beside them."""
 
     capabilities = frozenset(
@@ -42,7 +41,6 @@ class WholeContainers(AgentEnvironment):
             *(Capability.KILL, Capability.PAUSE, Capability.MEMORY),
         }
     )
-    _engine: DockerEngine
 
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401 - those of the other base class
         super().__init__(*arguments, **options)

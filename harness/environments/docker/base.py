@@ -1,0 +1,39 @@
+"""What the environments on a Docker Engine share: the engine, and the ways to each node and to its agent."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from splitbrain.harness.environments.agent_link import Channel
+from splitbrain.harness.environments.agents import AgentEnvironment
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.docker import containers, engine
+
+
+def agent_container(token: str, node: Node) -> str:
+    """Return the name of the container in which the node's agent runs."""
+    return f"splitbrain-{token}-{node}"
+
+
+class EngineEnvironment(AgentEnvironment):
+    """Nodes in containers. A subclass creates those of the agents, and fills `_reachable_at`."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401 - those of the base class
+        super().__init__(*arguments, **options)
+        self._engine = engine.DockerEngine()
+        self._reachable_at: dict[Node, tuple[str, int]] = {}
+
+    @classmethod
+    def unavailable(cls) -> str | None:
+        return engine.unavailable()
+
+    def address(self, node: Node) -> tuple[str, int]:
+        return self._reachable_at[node]
+
+    def _container(self, node: Node) -> str:
+        return agent_container(self._token, node)
+
+    async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        open_channel = partial(containers.ExecChannel, container=self._container(node), command=command)
+        return await self._engine.open(f"reach the agent of {node}", open_channel)
