@@ -40,6 +40,7 @@ COMMANDS = {
     "gate": ("gate:gate_command", "Decide from stored runs whether a version is good enough."),
     "compare": ("compare:compare_command", "Compare the failures and figures of two campaigns."),
     "merge": ("merge:merge_command", "Merge the shards of a campaign."),
+    "prune": ("prune:prune_command", "Remove old runs, so that the store stays within a budget."),
     "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
     "export": ("export:export_command", "Write a regression test for pytest from a run."),
     "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),

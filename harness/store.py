@@ -40,6 +40,9 @@ LINKS = frozenset({"latest", "current"})
 _BEFORE_A_RUN = frozenset({"job.json", "output.txt"})
 """What a campaign writes to a run's directory before the run starts."""
 
+STAMP = r"\d{8}T\d{6}\.\d{3}Z"
+"""What `stamp` returns."""
+
 _BLOCK_BYTES = 1 << 20
 
 Say = Callable[[str], None]

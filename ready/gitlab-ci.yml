@@ -9,7 +9,7 @@ variables:
   before_script:
     - pip install "$SPLITBRAIN"
   cache:
-    key: splitbrain-store
+    key: splitbrain-store-$CI_JOB_NAME_SLUG  # or a merge request could replace the store of the nights
     paths: [store]
     when: always  # or the next night would know nothing of a failure
   artifacts:
@@ -27,9 +27,11 @@ splitbrain:
   script:
     - splitbrain campaign ready/pull-request.toml --env sim --gate --report junit,markdown --to report
 
-# Needs a runner with `privileged = true`, as every use of docker:dind does.
+# Needs a runner with `privileged = true`, as every use of docker:dind does. On any other runner, remove `services` and
+# `variables`, and add `--env sim`.
 splitbrain-night:
   extends: .splitbrain
+  timeout: 5h  # the plan takes four, and the default is one
   services: ["docker:27-dind"]
   variables:
     DOCKER_HOST: tcp://docker:2375

@@ -16,7 +16,7 @@ from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.expand import shard_of
 from splitbrain.harness.campaign.gate import PlannedRuns
-from splitbrain.harness.catalogue.cells import Cell, Job
+from splitbrain.harness.catalogue.cells import Job
 from splitbrain.harness.catalogue.first_version import renamed_text
 from splitbrain.harness.catalogue.row import Row, counts_of
 from splitbrain.harness.catalogue.row_builder import RunRecord, job_and_attempt, missing_file, read_record
@@ -55,33 +55,16 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True):
-    """The rows that count, in order of time, and a sentence for each thing that is missing.
+    """The rows that count, in order of time, and the plan that they are held against.
 
-    `cells` are those that it, or its shard, was to run.
-    `records` are the runs without any problem. `unmerged` has what is missing only because a shard was not merged,
-    `problems` everything else. `finished`: the campaign came to its end, or to that of its budget.
+    `records` are the runs without any problem. `problems` is what is missing, apart from shards that were not merged.
     """
 
     definition: Definition
-    cells: Sequence[Cell]
-    planned: int
-    finished: bool
+    planned: PlannedRuns
     rows: Sequence[Row]
     records: Sequence[RunRecord]
     problems: Sequence[str]
-    unmerged: Sequence[str]
-
-    @property
-    def missing(self) -> list[str]:
-        return [*self.problems, *self.unmerged]
-
-    @property
-    def plan(self) -> PlannedRuns:
-        """What the rows are held against."""
-        definition = self.definition
-        return PlannedRuns(
-            self.cells, self.planned, self.finished, self.missing, began=definition.began, shard=definition.shard
-        )
 
 
 def audit(campaign: CampaignDirectory, ending: bool = False) -> Audit:
@@ -105,22 +88,20 @@ def audit(campaign: CampaignDirectory, ending: bool = False) -> Audit:
     sentences = [f"{short(name)}: {problem}" for name, problem in problems.items()]
     if finished and not ending:
         sentences += _compare_with_summary(campaign, rows, problems, len(jobs), unmerged)
+    cells = list({job.number: job.cell for job in jobs.values()}.values())
     return Audit(
         definition=definition,
-        cells=list({job.number: job.cell for job in jobs.values()}.values()),
-        planned=len(jobs),
-        finished=finished,
+        planned=PlannedRuns(cells, len(jobs), finished, [*sentences, *unmerged], definition.began, definition.shard),
         rows=sorted(rows.values(), key=lambda row: (row.began, row.run)),
         records=[record for record in counted if record.run.name not in problems],
         problems=sentences,
-        unmerged=unmerged,
     )
 
 
 def write_summary(campaign: CampaignDirectory, missing: Sequence[str] = ()) -> Summary:
     """Save and return the summary of a campaign that has finished. `missing` adds to what the audit finds."""
     found = audit(campaign, ending=True)
-    summary = summarise(campaign, found.planned, found.rows, [*missing, *found.missing])
+    summary = summarise(campaign, found.planned.runs, found.rows, [*missing, *found.planned.missing])
     save(campaign.summary, summary)
     return summary
 

@@ -254,6 +254,8 @@ def _contradiction(definition: Definition) -> str | None:
     plan = definition.load_plan()
     if len(definition.cells) * len(definition.seeds) > MOST_RUNS:
         return f"more than {MOST_RUNS} runs, the most that a campaign can have"
+    if plan.store.is_bounded:
+        return "it has a budget for the store, which only the file of a plan may have"
     if any(index > count for index, count in (definition.shard, *definition.parts)):
         return "no such shard"
     cells, expected = set(definition.cells), set(cells_of(plan))

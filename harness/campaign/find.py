@@ -23,14 +23,14 @@ from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.catalogue.run_files import load_assignment
 from splitbrain.harness.catalogue.since import format_time
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.store import is_link_name
+from splitbrain.harness.store import STAMP, is_link_name
 from splitbrain.harness.untrusted import BadRecord, Moment
 
-_STAMPED = r"(?P<plan>.+)-(?P<time>\d{8}T\d{6}\.\d{3})Z"
+_STAMPED = rf"(?P<plan>.+)-(?P<time>{STAMP})"
 """The name that a campaign's directory gets."""
 
 
-_NO_MATTER = ("name", "jobs", "budget", "keep", "store", "gate")
+_NO_MATTER = ("name", "jobs", "budget", "keep", "gate")
 """The settings of a plan that do not change what its runs test."""
 
 _CLOCKS_DIFFER_S = 300.0
@@ -105,6 +105,8 @@ def _obstacle(entry: Entry, now: float) -> str | None:
         return f"has no readable {CAMPAIGN}: copy or run it again"
     if entry.began > now + _CLOCKS_DIFFER_S:
         return f"began in the future, at {format_time(entry.began)}: set the clock, or remove it"
+    if not entry.campaign.finished:
+        return "has not ended: wait for it, continue it with --resume"
     return None
 
 
@@ -162,6 +164,6 @@ def _inferred(campaign: CampaignDirectory) -> Entry | None:
 def _seconds(stamp: str) -> float:
     """Return the time in a directory's name in seconds since the epoch; 0 if it is none."""
     try:
-        return datetime.strptime(stamp, "%Y%m%dT%H%M%S.%f").replace(tzinfo=UTC).timestamp()
+        return datetime.strptime(stamp, "%Y%m%dT%H%M%S.%fZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
         return 0.0

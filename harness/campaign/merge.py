@@ -51,7 +51,7 @@ def _parts(definition: Definition) -> Sequence[tuple[int, int]]:
 
 def _missing(shard: CampaignDirectory, found: Audit) -> list[str]:
     lines = [f"{shard.name}: {line}" for line in found.problems]
-    return lines if found.finished else [*lines, f"{shard.name}: it has not ended"]
+    return lines if found.planned.finished else [*lines, f"{shard.name}: it has not ended"]
 
 
 def _worst_by_job(audits: Sequence[Audit]) -> dict[str, RunRecord]:

@@ -212,6 +212,17 @@ class Keep(_Strict):
     """Megabytes; beyond them, the oldest valid runs are pruned."""
 
 
+class StoreBudget(_Strict):
+    """The limits of the whole store: the age of campaigns and runs in days, and megabytes for all of them."""
+
+    days: Positive | None = None
+    disk_mb: Positive | None = None
+
+    @property
+    def is_bounded(self) -> bool:
+        return self.days is not None or self.disk_mb is not None
+
+
 class Coverage(_Strict):
     """What runs must have exercised to pass the gate."""
 
@@ -248,6 +259,8 @@ class Plan(_Strict):
     limits: Limits = Limits()
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1
     keep: Keep = Keep()
+    store: StoreBudget = Field(default=StoreBudget(), exclude=True)
+    """Never recorded with a campaign: that may be copied to another store, of which it must delete nothing."""
     gate: Gate = Gate()
 
     @model_validator(mode="after")

@@ -6,21 +6,45 @@ The row of a run always stays, so the catalogue can be rebuilt and a gate still 
 from __future__ import annotations
 
 import os
-import shutil
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.campaign.directory import clear
 from splitbrain.harness.campaign.plan import Keep
 from splitbrain.harness.catalogue.row import Outcome, Row
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
 from splitbrain.harness.untrusted import inside
 
-ROW_FILES = frozenset({"job.json", "row.json"})
-RESULT_FILES = ROW_FILES | {DEFINITION, RESULTS, REPORT}
-"""What is left of a valid run that is not kept whole."""
+_ROW_FILES = frozenset({"job.json", "row.json"})
+RESULT_FILES = _ROW_FILES | {DEFINITION, RESULTS, REPORT}
+_KEPT = {"row": _ROW_FILES, "results": RESULT_FILES}
+"""What is left of a valid run that is not kept whole, by `Row.keeps`."""
+
+
+def surplus(run: Path, keeps: str) -> list[str]:
+    """Return the paths in a run's directory beyond its `results`, or its `row`."""
+    return [f"{run}/{name}" for name in os.listdir(run) if name not in _KEPT[keeps]]
+
+
+def reduce(store: Path, row: Row, keeps: str) -> Row:
+    """Delete the surplus of a run, and return its new row. Raises `BadRecord` if the run is outside the store."""
+    run, reduced = inside(store, store / row.run), msgspec.structs.replace(row, keeps=keeps)
+    is_saved = row.campaign is None or row.keeps == keeps  # a single run has no row.json
+    if not is_saved:
+        # First, so that it never promises a deleted file. But a full disk has room for it only afterwards.
+        with suppress(EnvironmentFailure):
+            save(run / "row.json", reduced)
+            is_saved = True
+    for path in surplus(run, keeps):
+        clear(Path(path))
+    if not is_saved:
+        save(run / "row.json", reduced)
+    return reduced
 
 
 class Retention:
@@ -42,7 +66,7 @@ class Retention:
         if row.verdict is Outcome.VALID and row.keeps == "all":
             self._whole.append(row)
         elif row.verdict is Outcome.VALID and row.keeps == "results":
-            self._remove_all_but(RESULT_FILES, row)  # a killed campaign may have been deleting them
+            self._prune(row, "results")  # a killed campaign may have been deleting them
             self._reduced.append(row)
         pruned = []
         while self._most_whole is not None and len(self._whole) > self._most_whole:
@@ -56,7 +80,7 @@ class Retention:
         while self._bytes > self._budget and self._whole:
             pruned.append(self._reduce(self._whole.popleft()))
         while self._bytes > self._budget and self._reduced:
-            pruned.append(self._prune(self._reduced.popleft(), ROW_FILES, "row"))
+            pruned.append(self._prune(self._reduced.popleft(), "row"))
         if pruned:
             self._say(f"disk budget: removed {(before - self._bytes) / 1e6:.1f} MB of the oldest valid runs")
         if self._bytes > self._budget and not self._warned:
@@ -65,29 +89,15 @@ class Retention:
         return pruned
 
     def _reduce(self, row: Row) -> Row:
-        reduced = self._prune(row, RESULT_FILES, "results")
+        reduced = self._prune(row, "results")
         self._reduced.append(reduced)
         return reduced
 
-    def _prune(self, row: Row, kept: frozenset[str], keeps: str) -> Row:
-        """Delete all but the named files. The row is updated first, so that it never promises a deleted file."""
+    def _prune(self, row: Row, keeps: str) -> Row:
         before = self._size(row) if self._budget is not None else 0
-        pruned = msgspec.structs.replace(row, keeps=keeps)
-        save(self._directory(row) / "row.json", pruned)
-        self._remove_all_but(kept, row)
+        pruned = reduce(self._store, row, keeps)
         self._bytes += self._size(row) - before if self._budget is not None else 0
         return pruned
-
-    def _remove_all_but(self, kept: frozenset[str], row: Row) -> None:
-        for entry in list(os.scandir(self._directory(row))):
-            if entry.is_dir(follow_symlinks=False):
-                shutil.rmtree(entry.path)
-            elif entry.name not in kept:
-                os.unlink(entry.path)
-
-    def _directory(self, row: Row) -> Path:
-        """Return the run's directory. Raises `BadRecord` if it is outside the store."""
-        return inside(self._store, self._store / row.run)
 
     def _size(self, row: Row) -> int:
         """Return the size of the run's files in bytes."""

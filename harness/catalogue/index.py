@@ -10,7 +10,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import wraps
 from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
@@ -261,17 +261,24 @@ class Catalogue:
         read, there = 0, sorted(_folders(self.store))
         seen = dict(self._connection.execute("SELECT folder, modified_ns FROM folders"))
         for folder in there:
-            modified_ns = (self.store / folder).stat().st_mtime_ns
+            modified_ns = os.stat(f"{self.store}/{folder}").st_mtime_ns
             if seen.get(folder) != modified_ns:
                 read = self._read(folder, read, progress)
                 stable = time.time_ns() - modified_ns > _STABLE_NS
                 self._mark(folder, modified_ns if stable else 0)
         for folder in set(seen) - set(there):
             self._remove(self._known(folder))
+            with self._connection:
+                self._connection.execute("DELETE FROM folders WHERE folder = ?", [folder])
         unfinished = self.rows(Filter(verdict=[Outcome.INCOMPLETE]))
         current = [(row, row_of_directory(self.store, self.store / row.run)) for row in unfinished]
         self.add(now for before, now in current if now is not None and now != before)
         self._remove([before.run for before, now in current if now is None])
+
+    def compact(self) -> None:
+        """Give the room of deleted rows back to the disk, unless that is full or another process is writing."""
+        with suppress(sqlite3.OperationalError):
+            self._connection.execute("VACUUM")
 
     def _read(self, folder: str, read: int, progress: Callable[[int], None]) -> int:
         """Add a folder's new runs, remove deleted ones, and return the number of runs read so far."""

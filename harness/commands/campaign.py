@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
@@ -95,9 +96,12 @@ def campaign_command(
     part = parse_shard(shard)
     options = _given(axes=_axes(given), **picked(PlanOptions, given).table())
     judge = _judge(picked(GateOptions, given), gate, options, terminal)
+    if judge is not None and not dry_run:
+        judge.remove_reports()
     if resume:
         campaign, definition, wanted = _resumed(store, plan, options, part, terminal)
         maker = _engine(engine, scheduler, wanted, terminal)
+        _prune(campaign.store, wanted, terminal, campaign)
     else:
         from splitbrain.harness.campaign.load import load
 
@@ -106,9 +110,11 @@ def campaign_command(
             _print_dry_run(wanted, store, part, terminal)
             return
         maker = _engine(engine, scheduler, wanted, terminal)
+        _prune(store, wanted, terminal)
         campaign, definition = _created(store, wanted, part)
     with nullcontext() if resume else _started(campaign):
         summary = _conduct(campaign, definition, wanted, maker, on_failure, terminal)
+    _prune(campaign.store, wanted, terminal, campaign)
     raise Exit(_finish(campaign, summary, judge, wanted.gate, terminal))
 
 
@@ -139,6 +145,19 @@ def _judge(given: GateOptions, wanted: bool, options: dict[str, Any], terminal: 
         return None
     options["gate"] = given.settings
     return Judge(given, terminal)
+
+
+def _prune(store: Path, plan: Plan, terminal: Terminal, own: CampaignDirectory | None = None) -> None:
+    """Keep the store within the plan's budget. The campaign's `own` directory stays, even if another one is newer."""
+    from splitbrain.harness.campaign.prune import prune
+
+    def step() -> None:
+        pruned = prune(store, plan.store, time.time(), terminal.say, spared=own.path if own else None)
+        if pruned.removed or pruned.reduced or not pruned.within_budget:
+            terminal.say(f"pruned {store}: {pruned}")
+
+    if plan.store.is_bounded and store.is_dir():
+        terminal.best_effort(f"pruning {store}", step)
 
 
 def _created(store: Path, plan: Plan, part: tuple[int, int]) -> tuple[CampaignDirectory, Definition]:

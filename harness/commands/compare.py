@@ -52,8 +52,8 @@ def compare_command(
 
 def _gaps(found: Audit) -> Iterator[str]:
     """Yield why the rows do not show all that the campaign was meant to show."""
-    yield from found.missing
-    if not found.finished:
+    yield from found.planned.missing
+    if not found.planned.finished:
         yield "it has not ended"
     if not any(row.verdict.conclusive for row in found.rows):
         yield "no run was conclusive"

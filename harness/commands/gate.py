@@ -33,6 +33,7 @@ def gate_command(
     options = GateOptions(**given)
     terminal = Terminal(json)
     judge = Judge(options, terminal)
+    judge.remove_reports()
     found, gate = find_to_judge(store, campaign, options.settings, time.time())
     made = judge.decide(found, gate)
     if json:

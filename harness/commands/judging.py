@@ -43,7 +43,7 @@ class GateOptions:
     max_unknown: Annotated[float | None, Flag(help="The share of runs that may be unknown or crash.")] = None
     max_inconclusive: Annotated[float | None, Flag(help="The share of runs that may be inconclusive.")] = None
     faults: Annotated[int | None, Flag(help="How many proven faults of each kind a cell must have.")] = None
-    operations: Annotated[int | None, Flag(help="The minimum number of operations.")] = None
+    operations: Annotated[int | None, Flag(help="The minimum number of answered operations.")] = None
     leader_changes: Annotated[int | None, Flag(help="The minimum number of leader changes.")] = None
     minority_leader_cuts: Annotated[int | None, Flag(help="How often a leader must be cut off from the majority.")] = (
         None
@@ -96,6 +96,13 @@ class Judge:
         _require_writable(options.write_baseline, options.to)
         self._accepted = baseline.read(options.baseline) if options.baseline is not None else None
 
+    def remove_reports(self) -> None:
+        """Remove earlier reports of the kinds that it is to write. If it never decides, they would pass for its own."""
+        if (to := self._options.to) is not None:
+            for kind in self._reports:
+                for path in to.glob(REPORTS[kind].replace("-1.", "-[0-9]*.")):
+                    self._terminal.best_effort(str(path), path.unlink)
+
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> Judgement:
         """Return the decision on the campaign by these settings."""
         from splitbrain.harness.campaign.audit import audit
@@ -103,12 +110,12 @@ class Judge:
 
         found, accepted = audit(campaign), self._accepted
         if accepted is None:
-            return Judgement(campaign, found.rows, decide(found.rows, gate, planned=found.plan))
+            return Judgement(campaign, found.rows, decide(found.rows, gate, planned=found.planned))
         if not accepted.every_check:
             old = f"{self._options.baseline} accepts whatever else fails in a run beside a failure that it lists"
             self._terminal.say(f"{old}: --write-baseline writes one that does not")
         rows = accepted.comparable(found.rows)
-        return Judgement(campaign, found.rows, decide(rows, gate, accepted.signatures(), found.plan))
+        return Judgement(campaign, found.rows, decide(rows, gate, accepted.signatures(), found.planned))
 
     def report(self, made: Judgement) -> None:
         """Write the files that were asked for, and tell GitHub. If that fails, the decision stands all the same."""

@@ -103,12 +103,12 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
         raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
     found = find(store, text)
     state = audit(found)
-    if not (state.finished and found.report.exists()):
+    if not (state.planned.finished and found.report.exists()):
         again = found.definition().resume_command(found.path)
         raise UsageError(f"{found.path}: it has not ended yet; continue it with {again}")
     if terminal.json:
         terminal.document(untrusted.load(found.summary, Summary))
     else:
         terminal.lines(lines(untrusted.read(found.report).decode(errors="replace")))
-    for line in state.missing:
+    for line in state.planned.missing:
         terminal.say(f"missing: {short(line)}")

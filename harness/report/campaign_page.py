@@ -33,8 +33,8 @@ def campaign_page(night: Night, link: Link | None = None) -> str:
     to = link or (lambda path: _file(night, path))
     found = night.found
     plan = found.definition.load_plan()
-    decision = decide(found.rows, plan.gate, planned=found.plan)
-    summary = summarise(night.campaign, found.planned, found.rows, found.missing)
+    decision = decide(found.rows, plan.gate, planned=found.planned)
+    summary = summarise(night.campaign, found.planned.runs, found.rows, found.planned.missing)
     return document(
         title=f"{night.campaign.name}: {summary.verdict}",
         verdict=summary.verdict,
@@ -51,14 +51,14 @@ def _facts(night: Night, plan: str) -> str:
     rows = night.found.rows
     versions = ", ".join(dict.fromkeys(row.version for row in rows if row.version)) or "unknown"
     began = datetime.fromtimestamp(night.found.definition.began).strftime("%Y-%m-%d %H:%M")
-    state = "" if night.found.finished else " It has not ended yet."
+    state = "" if night.found.planned.finished else " It has not ended yet."
     tested = ", ".join(dict.fromkeys(cell.tested for cell in night.found.definition.cells))
-    runs = f"{len(rows)} of {night.found.planned} runs, version {versions}"
+    runs = f"{len(rows)} of {night.found.planned.runs} runs, version {versions}"
     return f"Tested: {tested}. Plan {plan}, begun {began}, {runs}.{state}"
 
 
 def _commands(night: Night) -> list[tuple[str, str]]:
-    if not night.found.finished:
+    if not night.found.planned.finished:
         return [("continue", night.found.definition.resume_command(night.campaign.path))]
     return [("decide", f"splitbrain gate {shell(str(night.campaign.path))}")]
 
@@ -68,7 +68,7 @@ def _sections(night: Night, decision: GateDecision, to: Link) -> Iterable[str]:
     ever = compare([row for row in night.history if row.began < began], rows)
     yield section("New failures", *(_failure(one, night, to) for one in ever.new))
     yield section("Known failures", *(_failure(one, night, to) for one in ever.known))
-    yield section("Missing", _list(night.found.missing))
+    yield section("Missing", _list(night.found.planned.missing))
     yield section("Every run", matrix(night.found.definition.cells, rows, to))
     yield _changes(night, to)
     yield section("Every night", trend(night.nights, night.campaign.name, to)) if len(night.nights) > 1 else ""

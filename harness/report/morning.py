@@ -22,7 +22,7 @@ def write_morning_report(campaign: CampaignDirectory) -> None:
     with catalogue.opened(campaign.store) as known:
         known.refresh()
         night = look_back(campaign, known)
-    text = morning_report(campaign.name, night.found.rows, night.previous, night.history, night.found.missing)
+    text = morning_report(campaign.name, night.found.rows, night.previous, night.history, night.found.planned.missing)
     for path, content in ((campaign.report, text), (campaign.page, campaign_page(night))):
         try:
             replace_file(path, content.encode(errors="backslashreplace"))

@@ -30,7 +30,9 @@ def began(tmp_path):
         definition = Definition(
             campaign="", plan=plan.model_dump(mode="json"), cells=cells, seeds=seeds, began=NOW - seconds
         )
-        return create_directory(tmp_path / "store", plan.name, definition, datetime.fromtimestamp(NOW - seconds, UTC))
+        made = create_directory(tmp_path / "store", plan.name, definition, datetime.fromtimestamp(NOW - seconds, UTC))
+        made.summary.touch()
+        return made
 
     return began
 
@@ -72,6 +74,15 @@ def test_a_copy_that_broke_off_is_the_newest_all_the_same(tmp_path, began, left)
         half.path.rename(half.store / "copy")
     with pytest.raises(UsageError, match=r"newest campaign of night has no readable campaign.json"):
         judged(tmp_path)
+
+
+def test_one_that_has_not_ended_is_judged_only_if_it_is_named(tmp_path, began):
+    began(20)
+    killed = began(10)
+    killed.summary.unlink()
+    with pytest.raises(UsageError, match="newest campaign of night has not ended"):
+        judged(tmp_path)
+    assert judged(tmp_path, killed.name) == killed
 
 
 def test_one_of_the_future_is_not_judged(tmp_path, began):

@@ -1,0 +1,44 @@
+"""`splitbrain prune`: keep a store within a budget."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated
+
+from splitbrain.harness.commands.console.arguments import Argument, Flag
+from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.errors import UsageError
+
+
+def prune_command(
+    plan: Annotated[Path | None, Argument(help="A plan, whose [store] is the budget.")] = None,
+    days: Annotated[float | None, Flag(help="Remove what began more than this many days ago.")] = None,
+    disk_mb: Annotated[float | None, Flag(help="Megabytes that the whole store may take.")] = None,
+    dry_run: Annotated[bool, Flag("--dry-run", help="Only show what would be removed.")] = False,
+    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
+) -> None:
+    """Remove what exceeds a budget: first the files of valid runs, then old failures, never the newest campaign.
+
+    A campaign whose plan has [store] does this by itself, before and after its runs.
+    """
+    from splitbrain.harness.campaign.load import load
+    from splitbrain.harness.campaign.prune import prune
+
+    given = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
+    for name, value in given.items():
+        if not 0 < value < float("inf"):
+            raise UsageError(f"--{name.replace('_', '-')} {value:g}: must be a number greater than 0")
+    budget = load(plan, {"seeds": {"count": 1}, "store": given}).store
+    if not budget.is_bounded:
+        raise UsageError("no budget: give --days or --disk-mb, or a plan that has days or disk_mb in [store]")
+    if not store.is_dir():
+        raise UsageError(f"--store {store}: no such directory")
+    terminal = Terminal(json)
+    pruned = prune(store, budget, time.time(), terminal.say, dry_run)
+    if json:
+        terminal.document(pruned)
+    else:
+        terminal.lines([f"{'would remove' if dry_run else 'removed'} {name}" for name in pruned.removed])
+        terminal.lines([f"{store}{', if it were pruned' if dry_run else ''}: {pruned}"])

@@ -1,0 +1,168 @@
+"""The budget of a whole store: what goes first, what never goes, and that no gate passes because of it."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import time
+from datetime import UTC, datetime
+
+import pytest
+
+from night import SHORT, summary, the_campaign
+from splitbrain.harness.campaign import retention
+from splitbrain.harness.campaign.audit import audit
+from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.campaign.plan import StoreBudget
+from splitbrain.harness.campaign.prune import prune
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.store import stamp
+
+DAY_S = 86400
+
+
+@pytest.fixture
+def store(tmp_path):
+    return tmp_path / "store"
+
+
+@pytest.fixture
+def night(shared_store, store):
+    """Return a function that adds a campaign of two runs. If it `failed`, the history of the second is cut short."""
+    original = the_campaign(shared_store(*SHORT, "--seeds", "2", "--keep", "all"))
+
+    def night(days_ago, failed=False, plan="night"):
+        began = time.time() - days_ago * DAY_S
+        path = shutil.copytree(original, store / f"{plan}-{stamp(datetime.fromtimestamp(began, UTC))}", symlinks=True)
+        definition = json.loads((path / "campaign.json").read_text())
+        definition |= {"began": began, "plan": {**definition["plan"], "name": plan}}
+        (path / "campaign.json").write_text(json.dumps(definition))
+        if failed:
+            os.truncate(path / "000-2" / "history.jsonl", 100)
+        return path
+
+    return night
+
+
+def pruned(store, dry_run=False, **budget):
+    return prune(store, StoreBudget(**budget), time.time(), print, dry_run)
+
+
+def squeeze(store):
+    """Take the one step that a store needs which is a byte too large."""
+    return pruned(store, disk_mb=(pruned(store).bytes_after - 1) / 1e6)
+
+
+def files(path):
+    return sorted(path.rglob("*"))
+
+
+def test_files_of_valid_runs_go_first_then_old_failures_and_never_the_newest_campaign(night, store):
+    other, bad, good, newest = night(9, plan="week"), night(3, failed=True), night(2), night(1)
+    whole = files(newest)
+    order = [
+        *(path / "000-1" / "history.jsonl" for path in (bad, good, other)),
+        *(bad / "000-1" / "results.json", good, other / "000-1" / "results.json"),
+        *(bad / "000-2" / "history.jsonl", other),
+    ]
+    for step in range(1, len(order) + 1):
+        assert squeeze(store).within_budget
+        assert [path for path in order if path.exists()] == order[step:]
+        for path in store.glob("*Z"):
+            assert bool(audit(CampaignDirectory(store, path)).problems) == (path == bad), "the gate says what it said"
+    assert not squeeze(store).within_budget
+    assert files(store) == [newest, *whole]
+
+
+def test_what_is_too_old_goes_from_the_catalogue_too(night, splitbrain):
+    old, recent, newest = night(40, failed=True), night(20), night(10)
+    assert old.name in splitbrain("runs")[1]
+    assert summary(splitbrain("prune", "--days", 30, "--json")[1])["removed"] == [old.name]
+    assert f"removed {recent.name}\n" in splitbrain("prune", "--days", 1)[1]
+    assert {row["run"].split("/")[0] for row in summary(splitbrain("runs", "--json")[1])["runs"]} == {newest.name}
+
+
+def test_a_dry_run_says_the_same_and_changes_nothing(night, store):
+    night(3, failed=True), night(2), night(1)
+    before = files(store)
+    for disk_mb in (0.001, pruned(store).bytes_after * 0.6 / 1e6):
+        expected = pruned(store, dry_run=True, disk_mb=disk_mb)
+        assert files(store) == before
+    assert pruned(store, disk_mb=disk_mb) == expected
+
+
+def test_a_running_campaign_stays_and_does_not_become_the_newest_of_its_plan(night, store):
+    running, _, _ = night(5, plan="week"), night(4, failed=True, plan="week"), night(1)
+    with CampaignDirectory(store, running).locked():
+        assert pruned(store, days=2).removed == []
+    assert len(pruned(store, days=2).removed) == 2
+
+
+def test_a_campaign_of_the_future_does_not_cost_the_newest_its_place(night, store):
+    night(-50), night(1)
+    assert pruned(store, disk_mb=0.001).removed == []
+
+
+def test_files_of_others_stay_and_links_are_not_followed(night, store, tmp_path):
+    outside = night(8).rename(tmp_path / "outside")
+    old, _ = night(7), night(1)
+    for link in (store / "night-link", old / "000-1" / "link", old / "000-9"):
+        link.symlink_to(outside)
+    foreign = [store / "ads" / "campaign.json", store / "backup-20200101T000000.000Z" / "a", store / "a/b/test.json"]
+    for path in foreign:
+        path.parent.mkdir(parents=True)
+        path.write_text("{}")
+    before = files(outside)
+    assert pruned(store, disk_mb=0.001).removed == [old.name]
+    assert files(outside) == before
+    assert all(path.exists() for path in foreign)
+
+
+def test_single_runs_count_once_they_have_ended(splitbrain, store):
+    splitbrain("run", "--env", "sim", "--nodes", 3, "--nemesis", "none", "--time-limit", 1, "--rate", 50, "--seed", 1)
+    run = (store / "latest").resolve()
+    (run / "results.json").rename(run / "later")
+    assert not squeeze(store).within_budget
+    (run / "later").rename(run / "results.json")
+    assert squeeze(store).reduced == 1
+    assert summary(splitbrain("show", run, "--json")[1])["verdict"] == "valid"
+    squeeze(store)
+    assert files(store) == []
+
+
+def test_a_full_disk_does_not_make_failures_go_first(night, store, monkeypatch):
+    old, _ = night(3, failed=True), night(1)
+    save = retention.save
+
+    def full(path, content):
+        if (old / "000-1" / "history.jsonl").exists():
+            raise EnvironmentFailure("No space left on device")
+        save(path, content)
+
+    monkeypatch.setattr(retention, "save", full)
+    assert squeeze(store).reduced == 1
+    assert json.loads((old / "000-1" / "row.json").read_text())["keeps"] == "results"
+
+
+def test_a_campaign_prunes_by_its_plan_but_never_by_a_record(night, splitbrain, store, tmp_path):
+    night(9), night(8)
+    (tmp_path / "night.toml").write_text("[store]\ndays = 7\n")
+    code, _, err = splitbrain("campaign", "night.toml", *SHORT, "--seeds", 1, "--gate")
+    assert (code, err.count("pruned ")) == (0, 2), "before its runs and after them"
+    file, old = the_campaign(store) / "campaign.json", night(9)
+    definition = json.loads(file.read_text())
+    definition["plan"]["store"] = {"days": 1}
+    file.write_text(json.dumps(definition))
+    assert splitbrain("campaign", file.parent, "--resume")[0] == 254
+    assert old.exists()
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [("", "no budget"), ("--days 0", "--days 0"), ("--disk-mb nan", "--disk-mb"), ("--days 1", "no such directory")],
+)
+def test_mistakes_are_refused_in_one_line(splitbrain, words, said):
+    code, out, err = splitbrain("prune", *words.split())
+    assert (code, out, err.count("\n")) == (254, "", 1)
+    assert said in err
