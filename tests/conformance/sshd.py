@@ -19,7 +19,7 @@ import socket
 import subprocess
 import sys
 import tarfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache, partial
@@ -35,6 +35,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive, digest
 from splitbrain.harness.environments.docker.owner import RUN
 from splitbrain.harness.environments.ssh.access import SshAccess
+from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from waiting import eventually, only_builder
 
@@ -115,6 +116,20 @@ class Machine:
     def options(self) -> list[str]:
         """Return the options needed to reach it, in addition to --hosts."""
         return ["--identity", str(self.keys.identity), "--known-hosts", str(self.keys.known_hosts)]
+
+
+def connected(machine: Machine, test: Callable[[SshConnection], Awaitable[None]], user: str | None = None) -> None:
+    """Run the test with a connection to the machine."""
+
+    async def main() -> None:
+        connection = SshConnection(machine.host(user), machine.access(), print)
+        try:
+            await connection.connect()
+            await test(connection)
+        finally:
+            await connection.close()
+
+    asyncio.run(main())
 
 
 def hosts_option(machines: Mapping[Node, Machine], user: str | None = None) -> str:

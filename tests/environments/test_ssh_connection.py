@@ -7,7 +7,7 @@ import re
 import socket
 import threading
 from base64 import b64decode
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from splitbrain.harness.environments.ssh.access import SshAccess
 from splitbrain.harness.environments.ssh.connection import PAUSES_S, SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from sshd import DEADLINE_S, Machine, generate_key
+from sshd import DEADLINE_S, Machine, connected, generate_key
 from waiting import async_eventually
 
 pytestmark = pytest.mark.usefixtures("own_home")
@@ -37,20 +37,6 @@ kill -9 "$pid"
 @pytest.fixture
 def machine(machines: dict[str, Machine]) -> Machine:
     return machines["n1"]
-
-
-def connected(machine: Machine, test: Callable[[SshConnection], Awaitable[None]], user: str | None = None) -> None:
-    """Run the test with a connection to the machine."""
-
-    async def main() -> None:
-        connection = SshConnection(machine.host(user), machine.access(), print)
-        try:
-            await connection.connect()
-            await test(connection)
-        finally:
-            await connection.close()
-
-    asyncio.run(main())
 
 
 def refused(host: SshHost, access: SshAccess) -> str:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from test_ssh_connection import connected
 
 from splitbrain.harness.errors import EnvironmentFailure
-from sshd import namespace_machines, no_namespaces
+from sshd import connected, namespace_machines, no_namespaces
 
 pytestmark = [pytest.mark.local, pytest.mark.usefixtures("own_home")]
 

@@ -13,6 +13,7 @@ from night import Rows
 from opened import Opened
 from splitbrain.harness.campaign.audit import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
+from splitbrain.harness.campaign.gate import PlannedRuns
 from splitbrain.harness.campaign.load import load
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.index import CampaignCounts
@@ -43,7 +44,7 @@ def night_of(store: Path) -> Night:
     plan = load(None, {"name": "night", "axes": {"env": ["sim"]}, "seeds": {"count": 20}})
     definition = Definition(campaign="night-12", plan=plan.model_dump(mode="json"), cells=CELLS, seeds=[], began=2000.0)
     counts = [{"valid": 118, "invalid": number % 4, "unknown": number % 3} for number in range(12)]
-    state = {"planned": 120, "finished": True, "records": [], "problems": ["007: lost"], "unmerged": []}
+    state = {"planned": PlannedRuns(CELLS, 120, missing=["007: lost"]), "records": [], "problems": ["007: lost"]}
     return Night(
         campaign=CampaignDirectory(store, store / "night-12"),
         found=Audit(definition=definition, rows=found, **state),
