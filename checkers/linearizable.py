@@ -15,18 +15,19 @@ from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter
 from splitbrain.checkers.engines import ENGINES, KeyDecisions, decide, relevant
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.engines.replay import UNFINISHED, replay
-from splitbrain.checkers.explain import EXACT, explain
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columns import LazyOperations
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.guard import UserStep, guarded, is_ours, mistakes_named, probe
+from splitbrain.checkers.models.drains import reordered
+from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, keeps_keys, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.result import Result, Verdict, Violation, merge
 
 MOST_PROBED = 5
+MOST_ASKED = 3  # keys in a row with replies of a wrong type, after which the others are taken to have them too
 WHOLE_STEPS, WHOLE_STEPS_MORE = 50_000, 10  # to check a history as a whole that was checked key by key; per operation
 IMPURE = "is its step pure, and does it read only the fields that `checkers.models.model` allows?"
 
@@ -54,33 +55,48 @@ def check(
     model = models.get(model) if isinstance(model, str) else model
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a Model of your own")
-    history = _as_history(history)
+    meter = meter or Meter(budget, clock)
+    recorded = history = _as_history(history)
     if is_ours(model.step):
         history = translated(history, model)
     model = guarded(model)
     _require_known(history, model)
-    meter = meter or Meter(budget, clock)
     with mistakes_named(model, history):
         result = _check(history, model, engine, all_keys, meter)
         if isinstance(model.step, UserStep):
             probe(model, history.columns.kinds, _states_met(result, model))
             if model.step.may_span_keys and len(history.columns.keys) > 1:
                 return _both_ways(result, history, model, engine, meter)
+        return result if history is recorded else _with_drains_in_order(result, history, model)
+
+
+def _with_drains_in_order(result: Result, history: History, model: Model) -> Result:
+    """Return the result, but unknown if its witness has the values of a drain in another order than the reply."""
+    if result.verdict is not Verdict.VALID or "dequeue" not in model.operations or model.name == "unordered-queue":
         return result
+    for one in reordered(one for part in result.keys or (result,) for one in part.witness or ()):
+        problem = "this drain overlaps other operations, and the order of its values was not confirmed"
+        reason = f"{history.where(one)}: {problem}; record each dequeue, or use the model unordered-queue"
+        return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, question=reason)
+    return result
 
 
 def _both_ways(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
     """Return the result by key if the history has the same verdict when all keys share one state.
 
-    Raises ModelError if the verdicts differ, since only the author of the model knows which one is meant.
+    If they differ and the step keeps keys in its state, all share one: the state of one key has no use for its name.
+    Otherwise raises ModelError, since only the author of the model knows which one is meant.
     """
     shared = replace(model, per_key=False)
     if result.verdict is Verdict.VALID and replay(_interleaved(result), history.operations, shared) is None:
         return result
     allowance = meter.part(steps=meter.at_most(WHOLE_STEPS + WHOLE_STEPS_MORE * len(history)))
-    whole = _check(history, shared, engine, False, allowance).verdict
+    as_one = _check(history, shared, engine, False, allowance)
+    whole = as_one.verdict
     if whole is result.verdict:
         return result
+    if whole is not Verdict.UNKNOWN and keeps_keys(model, history.columns.kinds):
+        return as_one
     by_key = f"{result.verdict} if each key has a state of its own"
     question = "say per_key=True or per_key=False in Model(...)"
     if Verdict.UNKNOWN in (whole, result.verdict):
@@ -158,20 +174,39 @@ def _states_met(result: Result, model: Model) -> Iterator[State]:
 
 def _check(history: History, model: Model, engine: str, all_keys: bool, meter: Meter) -> Result:
     """Return the result of a check whose arguments are valid."""
-    if not _anything_completed(history, model):
+    if not anything_completed(history, model):
         return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
     results: list[Result] = []
     before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
     for part, decision in KeyDecisions(history, model, engine, meter):
-        results.append(_proved(part, decision, model, engine, meter, meter.steps - before, span))
+        proved = _proved(part, decision, model, engine, meter, meter.steps - before, span)
+        results.append(_unless_mistyped(proved, history, model))
         before = meter.steps
         if results[-1].verdict is Verdict.INVALID and not all_keys:
             break
+        if results[-1].verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
+            break
+        if sum(bool(one.question) for one in results[-MOST_ASKED:]) == MOST_ASKED:
+            break
     keys = len(history.columns.keys) if model.splits_keys else 1
-    return results[0] if keys < 2 else _merged(results, keys, history)
+    return results[0] if keys < 2 else merged(results, keys, history)
 
 
-def _anything_completed(history: History, model: Model) -> bool:
+def _unless_mistyped(result: Result, history: History, model: Model) -> Result:
+    """Return the result, but unknown if its violation rests on a reply of a type that the model cannot have."""
+    if result.violation is None or not isinstance(model.step, BuiltInStep):
+        return result
+    from splitbrain.checkers.models.reply_types import mistyped
+
+    question = mistyped(result.violation.window, history, model)
+    return (
+        replace(result, verdict=Verdict.UNKNOWN, reason=question, violation=None, question=question)
+        if question
+        else result
+    )
+
+
+def anything_completed(history: History, model: Model) -> bool:
     """Return whether any relevant operation returned."""
     returned = (~code for code in history.columns.events if code < 0)
     return any(model.is_relevant(history.operations[place]) for place in returned)
@@ -196,6 +231,8 @@ def _proved(
         return _replayed(result, history.at(decision.order), model, meter)
     if decision.answer is Answer.EXHAUSTED:
         return result
+    from splitbrain.checkers.explain import EXACT, explain  # here, since a valid history does without
+
     part = history if len(places) == len(history) else history.part(places)
     core = [bisect_left(places, place) for place in decision.core]
     blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
@@ -269,7 +306,7 @@ def _count(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
 
 
-def _merged(results: Sequence[Result], keys: int, history: History) -> Result:
+def merged(results: Sequence[Result], keys: int, history: History) -> Result:
     """Return one result for all keys."""
     verdict = merge(result.verdict for result in results)
     worst = [result for result in results if result.verdict is verdict]
@@ -289,4 +326,5 @@ def _merged(results: Sequence[Result], keys: int, history: History) -> Result:
         steps=sum(result.steps for result in results),
         violation=worst[0].violation,
         keys=tuple(results),
+        question=next((result.question for result in worst if result.question), ""),
     )

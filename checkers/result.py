@@ -181,7 +181,7 @@ class Result:
 
     `reason` is one sentence. `why` says why that `engine` decided. A valid result has a `witness`: a linearization that
     was replayed against the model. An invalid one has a `violation`. `relevant` are the operations that the model
-    considered.
+    considered. An unknown one has a `question` if a reply is of a type that the model cannot have.
     """
 
     verdict: Verdict
@@ -195,6 +195,7 @@ class Result:
     violation: Violation | None = field(default=None, repr=False)
     relevant: Sequence[Operation] = field(default=(), repr=False)
     keys: Sequence["Result"] = field(default=(), repr=False)
+    question: str = field(default="", repr=False)
 
     @property
     def unfinished(self) -> list[Operation]:

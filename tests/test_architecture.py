@@ -50,7 +50,7 @@ PURE = [
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
-        if path.name not in ("budget.py", "shared_graphs.py", "files.py")
+        if path.name not in ("budget.py", "shared_graphs.py", "files.py", "stamps.py")
     ),
 ]
 """Files that neither wait, nor send, nor read a clock: what they do follows from their arguments."""

@@ -3,7 +3,8 @@
 Each format has a module of its own that turns lines into events.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Literal
@@ -13,23 +14,29 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.formats import history_txt, independent, jepsen_edn, jepsen_log, json_events, jsonl
+from splitbrain.checkers.formats import ignored, independent, json_events, jsonl, packed
 from splitbrain.checkers.formats.detect import FORMATS, Format, detect
+from splitbrain.checkers.formats.fields import Fields
 from splitbrain.checkers.formats.files import history_in, open_binary
 from splitbrain.checkers.formats.independent import Keyed, Numbered
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
-from splitbrain.checkers.history.operation import Event
-from splitbrain.checkers.history.recording import Recording
+from splitbrain.checkers.history.operation import NEMESIS, Event
+from splitbrain.checkers.history.order import Disorder, by_time, disorder
+from splitbrain.checkers.history.recording import Pairs, Recording
 from splitbrain.checkers.models.multi_register import without_null
 
 __all__ = ["FORMATS", "Conventions", "Format", "Reading", "jsonl", "load", "open_binary", "read"]
 
 FailedCas = Literal["auto", "observe", "ignore"]
 NilRead = Literal["value", "unknown"]
+Order = Literal["auto", "file", "time"]
+OF_JEPSEN = frozenset({"edn", "history-txt", "jepsen-log"})
+JOINED = "several logs seem to be joined, so events are ordered by time, as if of one clock; --order file goes by lines"
 FAILED_CAS: dict[str, FailedCas] = {
     "jsonl": "auto",
     "json": "auto",
+    "csv": "auto",
     "edn": "ignore",
     "history-txt": "ignore",
     "jepsen-log": "auto",
@@ -48,7 +55,11 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     `truncated_tail`: "drop" ignores an incomplete last line.
 
     `keyed`: whether each value is a [key value] of `jepsen.independent`. "auto" decides by the invocations, and raises
-    HistoryError if they are ambiguous.
+    HistoryError if they are ambiguous. "no" takes all values as they are.
+
+    `order`: "file" goes by indexes or lines, "time" by times. "auto" goes by times if several logs were joined.
+
+    `fields`: what fields are called in the file, by the roles in `fields.ROLES`.
     """
 
     form: Format = "auto"
@@ -56,17 +67,27 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     nil_read: NilRead = "value"
     truncated_tail: jsonl.TruncatedTail = "error"
     keyed: Keyed = "auto"
+    order: Order = "auto"
+    fields: dict[str, str] = {}
 
 
 USUAL = Conventions()
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """A history, the format it was in, and whether its values were [key value] pairs that were split."""
+    """A history, the format it was in, and whether its values were [key value] pairs that were split.
+
+    `fields` says which were renamed or ignored. `doubt` is a question to ask before the history is called invalid. If
+    lines and times disagree and either may be right, `disorder` says how, and `by_time` returns the other history.
+    """
 
     history: History
     form: Format
     keyed: bool
+    fields: str = ""
+    doubt: str = ""
+    disorder: Disorder = Disorder.NONE
+    by_time: Callable[[], History] | None = None
 
 
 def read(path: Path | str, *, limits: FileLimits = DEFAULT, meter: Meter | None = None, **conventions: str) -> History:
@@ -83,44 +104,107 @@ def load(
     path: Path | str, conventions: Conventions = USUAL, *, limits: FileLimits = DEFAULT, meter: Meter | None = None
 ) -> Reading:
     """Return the same with what was found out about the file. It is read only once, so that it may be a pipe."""
-    form, keyed, truncated_tail = conventions.form, conventions.keyed, conventions.truncated_tail
-    path = history_in(path)
-    source = str(path)
-    recording = Recording(source, meter, limits)
+    form, path = conventions.form, history_in(path)
+    recording, fields = Recording(str(path), meter, limits), Fields(str(path), conventions.fields)
+    recording.by_index = conventions.order != "time"
     with open_binary(path, limits=limits, meter=meter) as file:
         begin: list[bytes] = []
         if form == "auto":
-            form, begin = detect(file, source)
-        recording.replies_have_arguments = form not in ("jsonl", "json")
-        policy = FAILED_CAS[form] if conventions.failed_cas == "auto" else conventions.failed_cas
-        as_it_is = policy == "auto" and conventions.nil_read == "value"
+            form, begin = detect(file, recording.source)
+        recording.replies_have_arguments = form in OF_JEPSEN
+        if conventions.failed_cas == "auto":
+            conventions = replace(conventions, failed_cas=FAILED_CAS[form])
+        tail = conventions.truncated_tail
         if form == "jsonl":
-            batches = jsonl.batches(chain([b"".join(begin)], file.blocks()), source, truncated_tail, limits)
-            if as_it_is and keyed != "yes":
-                keyed, batches = independent.look(batches, source, keyed)
-                if keyed == "no":
-                    for numbers, found in batches:
-                        recording.add(numbers, found)
-                    return Reading(History.of_recording(recording), form, keyed=False)
-            events: Numbered = (pair for numbers, found in batches for pair in zip(numbers, found, strict=True))
+            batches = jsonl.batches(chain([b"".join(begin)], file.blocks()), fields, tail, limits)
+            keyed = _add_batches(recording, batches, conventions)
         else:
-            events = _events(form, chain(begin, file), source, truncated_tail, limits)
-        split, events = independent.split(events, source, keyed)
-        recording.extend(events if as_it_is else _as_ours(events, policy, conventions.nil_read))
-        return Reading(History.of_recording(recording), form, split)
+            keyed = _add_events(recording, _events(form, chain(begin, file), fields, tail, limits), conventions)
+    fields.require_complete(len(recording))
+    reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
+    ignored.require_values(fields, reading.history)
+    return replace(reading, fields=ignored.note(fields), doubt=ignored.doubt(fields, reading.history))
+
+
+def _add_batches(recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions) -> bool:
+    """Do what `_add_events` does, but much faster if the events need no translation."""
+    source, keyed = recording.source, conventions.keyed
+    is_plain = _are_ours(conventions) and keyed != "yes"
+    if is_plain and keyed == "auto":
+        taken: list[jsonl.Batch] = []
+        first, _ = independent.peek(_numbered(_kept(batches, taken)))
+        batches = chain(taken, batches)
+        is_plain = not packed.unpacker(first, source) and not independent.is_keyed(first, source)
+    if not is_plain:
+        return _add_events(recording, _numbered(batches), conventions)
+    for numbers, found in batches if keyed == "no" else independent.whole_batches(batches, source):
+        recording.add(numbers, found)
+    return False
+
+
+def _kept(batches: Iterator[jsonl.Batch], taken: list[jsonl.Batch]) -> Iterator[jsonl.Batch]:
+    for batch in batches:
+        taken.append(batch)
+        yield batch
+
+
+def _numbered(batches: Iterable[jsonl.Batch]) -> Numbered:
+    return (pair for numbers, found in batches for pair in zip(numbers, found, strict=True))
+
+
+def _add_events(recording: Recording, events: Numbered, conventions: Conventions) -> bool:
+    """Record the events in our terms, and return whether their values were [key value]."""
+    source, keyed, is_split = recording.source, conventions.keyed, False
+    first, events = independent.peek(events)
+    unpack = packed.unpacker(first, source) if keyed == "auto" else None
+    if unpack is None:
+        is_split, events = independent.split(events, source, keyed)
+    if is_split:
+        first, events = independent.peek(events)
+        unpack = packed.unpacker(first, source)
+    if unpack is not None:
+        events = unpack(pair for pair in events if pair[1].process != NEMESIS)
+    recording.extend(
+        events if _are_ours(conventions) else _as_ours(events, conventions.failed_cas, conventions.nil_read)
+    )
+    return is_split
+
+
+def _are_ours(conventions: Conventions) -> bool:
+    return conventions.failed_cas == "auto" and conventions.nil_read == "value"
+
+
+def _ordered(recording: Recording, form: Format, keyed: bool, order: Order) -> Reading:
+    pairs = recording.pair()
+    found = disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
+    if order == "time" or found is Disorder.JOINED:
+        history = _by_time(recording, pairs)
+        history.note = "" if order == "time" else JOINED
+        return Reading(history, form, keyed)
+    other = None if found is Disorder.NONE else partial(_by_time, recording, pairs)
+    return Reading(History.of_recording(recording, pairs), form, keyed, disorder=found, by_time=other)
+
+
+def _by_time(recording: Recording, pairs: Pairs) -> History:
+    return History.of_recording(*by_time(recording, pairs))
 
 
 def _events(
-    form: Format, lines: Iterable[bytes], source: str, truncated_tail: jsonl.TruncatedTail, limits: FileLimits
+    form: Format, lines: Iterable[bytes], fields: Fields, tail: jsonl.TruncatedTail, limits: FileLimits
 ) -> Numbered:
-    """Yield the events of a format that is read line by line."""
-    if form == "edn":
-        return jepsen_edn.events(lines, source, limits)
+    """Yield the events of a format that is read line by line. Its reader is loaded only now."""
     if form == "json":
-        return json_events.events(lines, source, limits)
-    if form == "history-txt":
-        return history_txt.events(lines, source, truncated_tail, limits)
-    return jepsen_log.events(lines, source, truncated_tail, limits)
+        return json_events.events(lines, fields, limits)
+    if form == "csv":
+        from splitbrain.checkers.formats import csv_rows
+
+        return csv_rows.events(lines, fields, limits)
+    from splitbrain.checkers.formats import history_txt, jepsen_edn, jepsen_log
+
+    if form == "edn":
+        return jepsen_edn.events(lines, fields.source, limits, fields)
+    events = history_txt.events if form == "history-txt" else jepsen_log.events
+    return events(lines, fields.source, tail, limits)
 
 
 def _as_ours(

@@ -4,16 +4,15 @@ import re
 from collections.abc import Iterator
 from typing import Literal
 
-from splitbrain.checkers.formats import jepsen_log
-from splitbrain.checkers.formats.jepsen_lines import OPERATION
 from splitbrain.checkers.history.operation import HistoryError
 
-Format = Literal["auto", "jsonl", "json", "edn", "history-txt", "jepsen-log"]
-FORMATS: tuple[Format, ...] = ("jsonl", "json", "edn", "history-txt", "jepsen-log")
+Format = Literal["auto", "jsonl", "json", "edn", "history-txt", "jepsen-log", "csv"]
+FORMATS: tuple[Format, ...] = ("jsonl", "json", "csv", "edn", "history-txt", "jepsen-log")
 FORMAT_HINT = f"use --format {', '.join(FORMATS[:-1])} or {FORMATS[-1]}"
 LOOK_BYTES = 1 << 22  # of other text before the first operation in a log
+LOOK_LINES = 10  # in which a table has its header
 BRACKETS = b"[{ \t\r\n"
-JSON_MEMBER = rb'(?s)\{\s*(?:\}|"(?:[^"\\]|\\.)*+"\s*:\s*(?:["\[{\d-]|true|false|null))'
+JSON_MEMBER = rb'(?s)\{\s*(?:\}|"(?:[^"\\]|\\.)*+"\s*:\s*(?:["\[{\d-]|true|false|null|NaN|Infinity))'
 EDN = rb"[{(\[;^]|#[\w:_{^\"<#]"
 LOG_IN_JSON = (b'"message"', b'"logger_name"')
 SIGNATURES = {
@@ -54,6 +53,10 @@ def detect(lines: Iterator[bytes], source: str) -> tuple[Format, list[bytes]]:
             left -= len(line)
             if _is_of_log(line):
                 return "jepsen-log", begin
+        from splitbrain.checkers.formats.csv_rows import delimiter_of
+
+        if any(map(delimiter_of, begin[:LOOK_LINES])):
+            return "csv", begin
     shown = start.rstrip()[:40].decode(errors="replace")
     problem = f"{shown!r} is not the start of a known format{_likely(start)}"
     raise HistoryError(f"{source}:{line_number}: {problem}; {FORMAT_HINT}")
@@ -86,9 +89,12 @@ def _known(start: bytes) -> Format | None:
         return "json" if start.split(b"\n", 1)[0].strip() == b"{" else "jsonl"
     if start.startswith(b"[") and re.match(JSON_MEMBER, start[1:].lstrip()):
         return "json"
+    from splitbrain.checkers.formats.jepsen_lines import OPERATION
+    from splitbrain.checkers.formats.jepsen_log import HEAD
+
     if re.match(OPERATION, start[:200].decode(errors="replace")):
         return "history-txt"
-    if re.match(jepsen_log.HEAD, start[:200].decode(errors="replace")):
+    if re.match(HEAD, start[:200].decode(errors="replace")):
         return "jepsen-log"
     return "edn" if re.match(EDN, start) else None
 
@@ -97,8 +103,11 @@ def _is_of_log(line: bytes) -> bool:
     """Return whether the line is an operation in a log, or belongs to a log in JSON."""
     if line.startswith(b"{"):
         return all(name in line for name in LOG_IN_JSON)
+    from splitbrain.checkers.formats.jepsen_lines import OPERATION
+    from splitbrain.checkers.formats.jepsen_log import HEAD
+
     text = line[:400].decode(errors="replace")
-    head = re.match(jepsen_log.HEAD, text)
+    head = re.match(HEAD, text)
     return head is not None and re.match(OPERATION, text[head.end() :]) is not None
 
 

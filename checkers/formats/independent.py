@@ -2,10 +2,11 @@
 
 A register may also hold vectors of two elements, and the two readings can lead to different verdicts. So only the
 invocations decide. With keys, operations without an argument, such as a read, are invoked with [key nil]; without, they
-are invoked with nil. A cas has [key [old new]] or [key old new]. A key may be anything.
+are invoked with nil. [key] counts too, if the reply is [key value]. A cas has [key [old new]] or [key old new]. A key
+may be anything.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from itertools import chain
 from typing import Literal
@@ -13,11 +14,11 @@ from typing import Literal
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.edn import Pair
+from splitbrain.checkers.formats.jsonl import Batch
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 
 Keyed = Literal["auto", "yes", "no"]
 Numbered = Iterator[tuple[int, Event]]
-Batch = tuple[Sequence[int], Sequence[Event]]
 LOOK = 1000  # invocations that decide what values are
 NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
 STEPS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
@@ -31,6 +32,7 @@ class KeyEvidence(Enum):
     KEYED = auto()  # it is one
     LIKELY = auto()  # it is one, unless a register holds values of different types
     FILLED = auto()  # an argument where none is expected
+    NAMED = auto()  # [key], or an argument
     NOTHING = auto()
 
 
@@ -49,7 +51,7 @@ def is_keyed(first: Iterable[tuple[int, Event]], source: str) -> bool:
 
 def _concluded(found: dict[KeyEvidence, tuple[int, Event]], source: str) -> bool:
     """Return the same, given the first event that shows each thing."""
-    if KeyEvidence.WHOLE in found and KeyEvidence.KEYED not in found:
+    if (KeyEvidence.WHOLE in found or KeyEvidence.NAMED in found) and KeyEvidence.KEYED not in found:
         return False
     if KeyEvidence.WHOLE in found:
         line, event = found[KeyEvidence.WHOLE]
@@ -74,33 +76,20 @@ def split(events: Numbered, source: str, keyed: Keyed) -> tuple[bool, Numbered]:
     events = (pair for pair in events if pair[1].process != NEMESIS)
     if keyed == "yes":
         return True, _apart(events, source, sure=True)
-    first = list(_up_to_invocations(events, LOOK))
-    everything = chain(first, events)
+    first, everything = peek(events)
     if not is_keyed(first, source):
         return False, _whole(everything, source)
     return True, _apart(everything, source, sure=False)
 
 
-def look(batches: Iterator[Batch], source: str, keyed: Keyed) -> tuple[Keyed, Iterator[Batch]]:
-    """Return the same for batches: "auto" if they have to be split, otherwise "no" and batches to be
-    taken as they are.
-    """
-    if keyed == "no":
-        return "no", batches
-    first: list[Batch] = []
-    invocations = 0
-    for batch in batches:
-        first.append(batch)
-        invocations += sum(event.type == "invoke" for event in batch[1])
-        if invocations >= LOOK:
-            break
-    pairs = (pair for numbers, events in first for pair in zip(numbers, events, strict=True))
-    if is_keyed((pair for pair in pairs if pair[1].process != NEMESIS), source):
-        return "auto", chain(first, batches)
-    return "no", _whole_batches(chain(first, batches), source)
+def peek(events: Numbered) -> tuple[list[tuple[int, Event]], Numbered]:
+    """Return the events of clients up to invocation number `LOOK`, and all events."""
+    first = list(_up_to_invocations(events, LOOK))
+    return [pair for pair in first if pair[1].process != NEMESIS], chain(first, events)
 
 
-def _whole_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
+def whole_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
+    """Yield the batches as they are. Raises HistoryError for an event that certainly has a key."""
     for numbers, events in batches:
         if any(type(event.value) is list and event.key is None for event in events):
             for _ in _whole(zip(numbers, events, strict=True), source):
@@ -153,15 +142,19 @@ def _pair(event: Event) -> tuple[Key, object] | None:
         return None
     if event.f == "cas" and len(value) == 3:
         return value[0], value[1:]
+    if len(value) == 1 and (event.f == "delete" or (event.f in NO_ARGUMENT and event.type != "ok")):
+        return value[0], None
     return (value[0], value[1]) if len(value) == 2 else None
 
 
 def _key_evidence(event: Event) -> KeyEvidence:
     pair = _pair(event)
-    if pair is None:
+    if pair is None or are_steps(event.value):
         return KeyEvidence.WHOLE
     key, value = pair
-    if isinstance(event.value, Pair):
+    if len(event.value) == 1:
+        return KeyEvidence.NAMED
+    if isinstance(event.value, Pair) or are_steps(value):
         return KeyEvidence.KEYED
     if event.f == "cas":
         if len(event.value) == 3:
@@ -175,8 +168,13 @@ def _key_evidence(event: Event) -> KeyEvidence:
             return KeyEvidence.WHOLE
         return KeyEvidence.KEYED if isinstance(value, list) and all(map(_is_step, value)) else KeyEvidence.NOTHING
     if event.f in NO_ARGUMENT:
-        return KeyEvidence.KEYED if value is None else KeyEvidence.FILLED
+        return KeyEvidence.KEYED if value in (None, [None, None]) else KeyEvidence.FILLED
     return KeyEvidence.NOTHING
+
+
+def are_steps(value: object) -> bool:
+    """Return whether the value can only be the steps of a transaction."""
+    return isinstance(value, list) and bool(value) and all(_is_step(step) and len(step) == 3 for step in value)
 
 
 def _is_step(value: object) -> bool:
@@ -189,7 +187,7 @@ def _answers(call: Event, answer: Event) -> bool:
     asked, answered = _pair(call), _pair(answer)
     if asked is None or answered is None or call.f == "cas":
         return False
-    return asked[0] == answered[0] and asked[1] is None and answered[1] is not None
+    return asked[0] == answered[0] and asked[1] is None and answer.value != call.value
 
 
 def _shown(event: Event) -> str:

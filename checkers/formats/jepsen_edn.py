@@ -7,9 +7,11 @@ from collections.abc import Iterable, Iterator
 from typing import Any, get_args
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from splitbrain.checkers.formats import edn
 from splitbrain.checkers.formats.edn_atoms import Word
+from splitbrain.checkers.formats.fields import Fields
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process
 from splitbrain.checkers.history.values import freeze
@@ -19,6 +21,8 @@ TYPE, F, PROCESS, TIME, INDEX = Word(":type"), Word(":f"), Word(":process"), Wor
 KEY, VALUE, ERROR = Word(":key"), Word(":value"), Word(":error")
 IN_A_VECTOR = (PROCESS, TYPE, F, VALUE, ERROR)
 REQUIRED = (TYPE, F, PROCESS)
+USUAL = frozenset({*IN_A_VECTOR, TIME, INDEX, KEY})
+INSTANT = "#inst "
 
 
 class Clients:
@@ -40,16 +44,44 @@ class Clients:
         return process
 
 
-def events(lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT) -> Iterator[tuple[int, Event]]:
+def events(
+    lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT, fields: Fields | None = None
+) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
-    clients = Clients()
+    clients, fields = Clients(), fields or Fields(source)
+    usual = set() if fields.given else set(USUAL)  # fields that `Fields` has nothing to say about
     for line, form in edn.forms(lines, source, limits):
         where = f"{source}:{line}"
         if isinstance(form, list) and 3 <= len(form) <= len(IN_A_VECTOR):
             form = dict(zip(IN_A_VECTOR, form, strict=False))
         if not isinstance(form, dict):
             raise HistoryError(f"{where}: {form!r} is not an operation; expected a map such as {{:type :invoke, ...}}")
-        yield line, _event(form, clients, where)
+        if usual.issuperset(form) and (form.get(PROCESS) is not None or name(form.get(TYPE)) != "info"):
+            event = _event(form, clients, where)
+            if fields.are_operations is None and event.process != NEMESIS:
+                fields.events(_record(form), line)  # the first one shows that these are events
+            yield line, event
+            continue
+        for event in fields.events(_record(form), line):
+            yield line, replace(event, process=clients.process(event.process, event.type))
+        if fields.are_operations is False and all(role == called for role, called in fields.names.items()):
+            usual.update(field for field in form if name(field) in fields.ignored)
+
+
+def _record(form: dict[Any, Any]) -> dict[str, Any]:
+    """Return a map with strings as names. Its `:version` counts if it is a number, and not that of a program."""
+    record = {name(field): value if field in (KEY, VALUE) else _date(value) for field, value in form.items()}
+    if type(record.get("version") or 0) is not int:
+        record["version (no number)"] = record.pop("version")
+    for field in ("process", "f"):
+        if type(record.get(field)) in (list, dict):
+            record[field] = name(record[field])
+    return record
+
+
+def _date(form: Any) -> Any:  # noqa: ANN401 - whatever EDN can say
+    """Return the text of an #inst, and anything else as it is."""
+    return form.text.removeprefix(INSTANT).strip("'") if type(form) is Word and form.text.startswith(INSTANT) else form
 
 
 def _event(form: dict[Any, Any], clients: Clients, where: str) -> Event:
@@ -81,7 +113,7 @@ def _index(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - the history says what
 
 
 def _time(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - the history says what a time is
-    return form.get(TIME, MISSING)
+    return _date(form.get(TIME, MISSING))
 
 
 def name(form: object) -> str:

@@ -1,82 +1,45 @@
-"""Events as JSON that is not one object per line: an array of events, or objects over several lines.
+"""Events as JSON that is not one object per line: an array of events, or objects over several lines."""
 
-Such events are read leniently: names may have a keyword's colon, and errors and keys may be of any type.
-"""
-
+import json
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
-from msgspec import UNSET
-from msgspec.structs import replace
 
+from splitbrain.checkers.formats.fields import Fields
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits, too_deep
-from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError
+from splitbrain.checkers.history.operation import Event, HistoryError
 
 TOKEN = rb'(?s)"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\[\]{}]|[^\s,"\[\]{}]+|"'
 TEXT_ENDS = rb'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
 EXPECTED = "expected an array of JSON objects, each an event"
+_decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
-def events(lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT) -> Iterator[tuple[int, Event]]:
+def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits = DEFAULT) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
-    decode = msgspec.json.Decoder(dict[str, Any]).decode
-    for line, text in _objects(lines, source, limits):
-        where = f"{source}:{line}"
+    for line, text in _objects(lines, fields.source, limits):
         try:
-            found = decode(text)
+            found = record(text)
         except RecursionError:
-            raise HistoryError(f"{where}: {too_deep(limits)}") from None
-        except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as error:
-            raise HistoryError(f"{where}: not an event: {error}; {EXPECTED}") from None
-        yield line, event(found, where)
+            raise HistoryError(f"{fields.source}:{line}: {too_deep(limits)}") from None
+        except (msgspec.DecodeError, ValueError) as error:
+            raise HistoryError(f"{fields.source}:{line}: not an event: {error}; {EXPECTED}") from None
+        for event in fields.events(found, line):
+            yield line, event
 
 
-def event(found: dict[str, Any], where: str) -> Event:
-    """Return the event that an object describes, ignoring unknown fields. Raises HistoryError."""
-    process = _plain(found.get("process"))
-    if process == NEMESIS:
-        return Event(type="info", process=NEMESIS, f=NEMESIS, **_place(found))
-    for name in ("type", "process", "f"):
-        if found.get(name) is None:
-            raise HistoryError(f"{where}: not an event: it has no {name}; every event needs type, process and f")
-    error = found.get("error")
-    fields = {name: found[name] for name in ("version", "actual", "replied") if name in found}
-    return Event(
-        **_place(found),
-        type=_plain(found["type"]),
-        process=process,
-        f=_plain(found["f"]),
-        key=found.get("key"),
-        value=found.get("value"),
-        error=UNSET if error is None else error if isinstance(error, str) else str(error),
-        **fields,
-    )
-
-
-def leniently(found: object, kind: type[Event]) -> Event | None:
-    """Return the event that an object describes, with any kind of key and error, or None if it is no event."""
-    if not isinstance(found, dict):
-        return None
-    key, error = found.get("key"), found.get("error")
-    fields = {name: _plain(value) if name in ("type", "process", "f") else value for name, value in found.items()}
-    fields |= {"key": None, "error": error if isinstance(error, str) else str(error)}
-    if error is None:
-        del fields["error"]
+def record(text: bytes) -> dict[str, Any]:
+    """Return a JSON object, which may have NaN and Infinity as Python writes them. Raises what the decoders do."""
+    found: dict[str, Any]
     try:
-        return replace(msgspec.convert(fields, kind), key=key)
-    except msgspec.ValidationError:
-        return None
-
-
-def _place(found: dict[str, Any]) -> dict[str, Any]:
-    return {"index": found.get("index", MISSING), "time": found.get("time", MISSING)}
-
-
-def _plain(value: Any) -> Any:  # noqa: ANN401 - the history says what it may be
-    """Return a keyword without its colon, and anything else as it is."""
-    return value.removeprefix(":") if isinstance(value, str) else value
+        found = _decode(text)
+    except msgspec.DecodeError:
+        if not text.lstrip().startswith(b"{") or not re.search(b"NaN|Infinity", text):
+            raise
+        found = json.loads(text)
+    return found
 
 
 def _objects(lines: Iterable[bytes], source: str, limits: FileLimits) -> Iterator[tuple[int, bytes]]:

@@ -7,15 +7,18 @@ from typing import Any, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
+from splitbrain.checkers.formats.fields import MOST_IGNORED, OURS, Fields
 from splitbrain.checkers.formats.files import open_binary
-from splitbrain.checkers.formats.json_events import leniently
+from splitbrain.checkers.formats.json_events import record
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits, make_room, too_deep
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
 from splitbrain.checkers.history.recording import Recording
 
 TruncatedTail = Literal["error", "drop"]
+Batch = tuple[Sequence[int], Sequence[Event]]
 
 
 class Line(Event, frozen=True, kw_only=True, gc=False):
@@ -37,7 +40,7 @@ def read(path: Path | str, *, truncated_tail: TruncatedTail = "error") -> Histor
     """
     with open_binary(path) as lines:
         recording = Recording(str(path))
-        for numbers, found in batches(lines.blocks(), str(path), truncated_tail):
+        for numbers, found in _of_ours(lines.blocks(), str(path), truncated_tail):
             recording.add(numbers, found)
         return History.of_recording(recording)
 
@@ -53,74 +56,127 @@ def write(path: Path | str, events: Iterable[Event]) -> None:
 
 def events(lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError for a malformed line."""
-    for numbers, found in batches(lines, source, truncated_tail):
+    for numbers, found in _of_ours(lines, source, truncated_tail):
         yield from zip(numbers, found, strict=True)
 
 
+def _of_ours(blocks: Iterable[bytes], source: str, truncated_tail: TruncatedTail) -> Iterator[Batch]:
+    return _batches(blocks, _Decoder(source, DEFAULT), truncated_tail)
+
+
 def batches(
-    blocks: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT
-) -> Iterator[tuple[Sequence[int], Sequence[Event]]]:
-    """Yield the line numbers and events of each block of whole lines. Raises HistoryError for a malformed line."""
-    decoder = msgspec.json.Decoder(Line)
-    number = 1
+    blocks: Iterable[bytes], fields: Fields, truncated_tail: TruncatedTail, limits: FileLimits
+) -> Iterator[Batch]:
+    """Yield the line numbers and events of each block of whole lines, whoever wrote them. Raises HistoryError."""
+    return _batches(blocks, _AnyDecoder(fields, limits), truncated_tail)
+
+
+def _batches(blocks: Iterable[bytes], decoder: "_Decoder", truncated_tail: TruncatedTail) -> Iterator[Batch]:
+    number, source = 1, decoder.source
     for block in filter(None, blocks):
         if not block.endswith(b"\n") and _is_whole(block[block.rfind(b"\n") + 1 :]):
             block += b"\n"  # many programs write none after the last line
         if not block.endswith(b"\n"):
             block, tail = block[: block.rfind(b"\n") + 1], number + block.count(b"\n")
             if truncated_tail == "error":
-                _one_by_one(decoder, block, number, source, limits)
+                decoder.one_by_one(block, number)
                 raise HistoryError(
                     f"{source}:{tail}: the last line is cut off; --truncated-tail drop checks what comes before it"
                 )
         count = block.count(b"\n")
-        try:
-            found = decoder.decode_lines(block)
-        except RecursionError:
-            make_room(limits)
-            found = []
-        except (msgspec.DecodeError, UnicodeDecodeError):
-            found = []
-        if len(found) == count:
-            yield range(number, number + count), found
-        else:
-            yield _one_by_one(decoder, block, number, source, limits)
+        found = decoder.at_once(block)
+        yield (range(number, number + count), found) if len(found) == count else decoder.one_by_one(block, number)
         number += count
 
 
 def _is_whole(line: bytes) -> bool:
     """Return whether the line is blank or a whole JSON object, so that nothing of it was cut off."""
     try:
-        return line.isspace() or isinstance(msgspec.json.decode(line), dict)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return line.isspace() or record(line) is not None
+    except (msgspec.DecodeError, ValueError, RecursionError):
         return False
 
 
-def _one_by_one(
-    decoder: "msgspec.json.Decoder[Line]", block: bytes, first: int, source: str, limits: FileLimits
-) -> tuple[list[int], list[Event]]:
-    """Return the same for a block with blank or malformed lines. Raises HistoryError for the first malformed one."""
-    numbers: list[int] = []
-    found: list[Event] = []
-    for number, line in enumerate(block.split(b"\n"), first):
-        if not line or line.isspace():
-            continue
+class _Decoder:
+    """Decodes the lines that a run has written."""
+
+    def __init__(self, source: str, limits: FileLimits) -> None:
+        self.source, self._limits = source, limits
+        self._typed: msgspec.json.Decoder[Line] | None = msgspec.json.Decoder(Line)
+
+    def at_once(self, block: bytes) -> Sequence[Event]:
+        """Return the events of a block, or none if any line takes a closer look."""
         try:
-            found.append(_decoded(decoder, line))
+            return self._typed.decode_lines(block) if self._typed else ()
         except RecursionError:
-            raise HistoryError(f"{source}:{number}: {too_deep(limits)}") from None
-        except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as error:
-            raise HistoryError(f"{source}:{number}: not an event: {error}; expected one JSON object per line") from None
-        numbers.append(number)
-    return numbers, found
+            make_room(self._limits)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            pass
+        return ()
+
+    def one_by_one(self, block: bytes, first: int) -> Batch:
+        """Return the lines and events of any block. Raises HistoryError for the first malformed line."""
+        numbers: list[int] = []
+        found: list[Event] = []
+        for number, line in enumerate(block.split(b"\n"), first):
+            if not line or line.isspace():
+                continue
+            events = self.at_once(line)
+            for event in events if len(events) == 1 else self._events(self._record(line, number), number):
+                numbers.append(number)
+                found.append(event)
+        return numbers, found
+
+    def _record(self, line: bytes, number: int) -> dict[str, Any]:
+        try:
+            if len(line) > self._limits.nesting:
+                make_room(self._limits, line.count(b"[") + line.count(b"{"))
+            return record(line)
+        except RecursionError:
+            raise HistoryError(f"{self.source}:{number}: {too_deep(self._limits)}") from None
+        except (msgspec.DecodeError, ValueError) as error:
+            raise self._no_event(number, error) from None
+
+    def _no_event(self, number: int, error: Exception) -> HistoryError:
+        return HistoryError(f"{self.source}:{number}: not an event: {error}; expected one JSON object per line")
+
+    def _events(self, found: dict[str, Any], number: int) -> Sequence[Event]:
+        """Return the event of an object whose key is neither a string nor a number."""
+        try:
+            return [replace(msgspec.convert(found | {"key": None}, Line), key=found.get("key"))]
+        except msgspec.ValidationError as error:
+            raise self._no_event(number, error) from None
 
 
-def _decoded(decoder: "msgspec.json.Decoder[Line]", line: bytes) -> Event:
-    """Return the event of a line, also if it has keywords, or a key or an error that is not a string."""
-    try:
-        return decoder.decode(line)
-    except msgspec.ValidationError:
-        event = leniently(msgspec.json.decode(line), Line)
-        if event is None:
-            raise
-        return event
+class _AnyDecoder(_Decoder):
+    """Decodes anybody's lines. Those with something new go through `Fields`, and the next of their kind need not."""
+
+    def __init__(self, fields: Fields, limits: FileLimits) -> None:
+        super().__init__(fields.source, limits)
+        self._fields, self._known, self._typed = fields, 0, None
+
+    def _events(self, found: dict[str, Any], number: int) -> Sequence[Event]:
+        fields = self._fields
+        events = fields.events(found, number)
+        known = len(fields.seen) + len(fields.ignored)
+        if fields.are_operations is False and not fields.given and known != self._known:
+            self._known, self._typed = known, msgspec.json.Decoder(_line_with(fields))
+        return events
+
+
+def _line_with(fields: Fields) -> type[Line]:
+    """Return the type of lines that have only the fields that were seen so far."""
+    renamed = {role: name for role, name in fields.names.items() if name != role}
+    ours = [
+        (one.name, one.type, msgspec.field(name=renamed[one.name], default=one.default))
+        for one in (msgspec.structs.fields(Line) if renamed else ())
+        if one.name in renamed
+    ]
+    others = [
+        (f"other_{number}", msgspec.Raw if name in fields.ignored else None, msgspec.field(name=name, default=None))
+        for number, name in enumerate(fields.seen - OURS - set(fields.names.values()))
+        if name.isprintable() and not {'"', "\\"} & set(name)  # which msgspec cannot match
+    ]
+    is_strict = len(fields.seen) < MOST_IGNORED
+    made: Any = [*ours, *others]
+    return msgspec.defstruct("Line", made, bases=(Line,), kw_only=True, forbid_unknown_fields=is_strict)  # type: ignore[return-value]

@@ -2,8 +2,8 @@
 
 Only ranks are ever compared, and no two are equal: `a` precedes `b` if and only if `a.return_rank < b.call_rank`.
 Events are ranked in the order in which they were written down: by line, or by `index` if every event has one. Their
-times decide nothing, since workers often take the time before they append. Operations given as intervals are ranked by
-time. Intervals are closed: at equal times, calls come before returns.
+times decide nothing, since workers often take the time before they append; `checkers.history.order` has the exceptions.
+Operations given as intervals are ranked by time. Intervals are closed: at equal times, calls come before returns.
 """
 
 from array import array
@@ -27,7 +27,7 @@ from splitbrain.checkers.history.operation import (
     Status,
 )
 from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.history.recording import Recording
+from splitbrain.checkers.history.recording import Pairs, Recording
 
 __all__ = [
     "MISSING",
@@ -76,9 +76,9 @@ class History:
         return cls.of_recording(recording)
 
     @classmethod
-    def of_recording(cls, recording: "Recording") -> "History":
-        """Return the history of events that have been read into columns."""
-        pairs = recording.pair()
+    def of_recording(cls, recording: Recording, pairs: Pairs | None = None) -> "History":
+        """Return the history of events that have been read into columns, and perhaps paired."""
+        pairs = pairs or recording.pair()
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
         operations = recorded.cached()
         columns = Columns(operations, *recorded.keyed(), pairs.events)
@@ -160,6 +160,7 @@ def _unfinished(operation: Operation) -> Operation:
     return Operation(
         f=one.f, value=one.value, process=one.process, key=one.key, status="info", call_time=one.call_time,
         call_rank=one.call_rank, call_index=one.call_index, return_index=one.return_index, line=one.line,
+        recorded_as=one.recorded_as,
     )  # fmt: skip
 
 

@@ -61,7 +61,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
 
     Times may be in any unit. An operation given as an interval has a `call_time`; without a `return_time` it never
     returned, and is treated as "info" whatever its status says. Both are None for events without times. Ranks order all
-    calls and returns of a history. Lines and indexes say where it was recorded.
+    calls and returns of a history. Lines and indexes say where it was recorded, and `recorded_as` under which name, if
+    the model knows it by another: a `delete` is checked as a write of nothing.
     """
 
     f: str
@@ -82,6 +83,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     return_index: int = -1
     line: int = 0
     return_line: int = 0
+    recorded_as: str = ""
 
     @property
     def returned(self) -> bool:
@@ -90,7 +92,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
 
     def __str__(self) -> str:
         """Return the operation as people write it: `3: cas [1, 2] -> mismatch, saw 4`."""
-        return one_line(f"{self.process}: {self.f}{argument(self.f, self.key, self.value)}{outcome(self)}")
+        f, value = (self.recorded_as, None) if self.recorded_as else (self.f, self.value)
+        return one_line(f"{self.process}: {f}{argument(f, self.key, value)}{outcome(self)}")
 
 
 def kind_key(operation: Operation) -> object:

@@ -32,6 +32,10 @@ def did(operation: Operation) -> str:
 
 
 def _answered(one: Operation) -> str:
+    if one.recorded_as == "delete":
+        return "deleted it"
+    if one.recorded_as == "drain":
+        return "drained it to the end" if one.result is None else f"drained {shown(one.result)}"
     f = str(one.f)
     pair = _pair(one)
     if pair is not None:
@@ -53,6 +57,8 @@ def _failed(one: Operation) -> str:
 
 
 def _call(one: Operation) -> str:
+    if one.recorded_as:
+        return one.recorded_as
     return f"{one.f}" if one.value is None and str(one.f) not in UPDATES else f"{one.f} {shown(one.value)}"
 
 

@@ -6,8 +6,8 @@ invocation and that of its completion; `checkers.history.recorded` builds an `Op
 
 from array import array
 from collections.abc import Iterable, Sequence
+from copy import copy
 from itertools import islice
-from math import isfinite
 from operator import lt
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 from splitbrain.checkers.budget import Budget, Meter, SpentError
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
+from splitbrain.checkers.history.stamps import EXPECTED, in_nanoseconds, stamp
 from splitbrain.checkers.history.value_table import NOTHING, UNSET_CODE, ValueTable
 from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.history.wording import UPDATES
@@ -76,7 +77,10 @@ class Recording:
         """Whether an update may have its argument in its reply alone, as in Jepsen's formats."""
         self._meter = meter or Meter(Budget())
         self._size = 0
-        self._all_indexed = self._ascending = True
+        self.by_index = True
+        """Whether indexes are the order, as they are if every event has one."""
+        self._ascending = True
+        self._fractions: array[float] | None = None  # all times, once one has a fraction: their unit is not known yet
         self._newest_index = MISSING
 
     def __len__(self) -> int:
@@ -120,8 +124,8 @@ class Recording:
                 raise HistoryError(f"{where} type {event.type!r}; expected one of {', '.join(TYPES)}")
             if type(event.index) not in INDEXES:
                 raise HistoryError(f"{where} index {event.index!r}; an index must be a whole number")
-            if _stamp(event.time) is None:
-                raise HistoryError(f"{where} time {event.time!r}; a time must be a number of nanoseconds, or omitted")
+            if stamp(event.time) is None:
+                raise HistoryError(f"{where} time {event.time!r}; {EXPECTED}")
             if type(event.version) not in VERSIONS:
                 raise HistoryError(f"{where} version {event.version!r}; a version must be a whole number")
             if type(event.error) not in ERRORS:
@@ -193,24 +197,29 @@ class Recording:
             raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
 
     def _note_order(self, indexes: Sequence[int]) -> None:
-        if self._all_indexed and min(indexes, default=0) < 0:
-            self._all_indexed = False
-        if self._all_indexed and self._ascending and indexes:
+        if self.by_index and min(indexes, default=0) < 0:
+            self.by_index = False
+        if self.by_index and self._ascending and indexes:
             self._ascending = self._newest_index < indexes[0] and all(map(lt, indexes, islice(indexes, 1, None)))
             self._newest_index = indexes[-1]
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         times = [event.time for event in events]
-        if set(map(type, times)) <= WHOLE:
+        if self._fractions is None and set(map(type, times)) <= WHOLE:
             try:
                 self.time.extend(array("q", times))
                 return
             except OverflowError:
                 pass  # an impossible time, which is found below
-        stamps = [*map(_stamp, times)]
+        stamps: list[Any] = [*map(stamp, times)]
         if None in stamps:
             self._refuse(lines, events)
-        self.time.extend(stamps)  # type: ignore[arg-type]
+        if self._fractions is None and not set(map(type, stamps)) <= WHOLE:
+            self._fractions = array("d", self.time)
+        if self._fractions is None:
+            self.time.extend(stamps)
+        else:
+            self._fractions.extend(stamps)
 
     def _add_replies(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         """Add the fields that only some completions have."""
@@ -264,7 +273,9 @@ class Recording:
 
     def pair(self) -> Pairs:
         """Return the operations that the events make up."""
-        if self._all_indexed and not self._ascending:
+        if self._fractions is not None:
+            self.time, self._fractions = in_nanoseconds(self._fractions), None
+        if self.by_index and not self._ascending:
             self._sort_by_index()
         pairs = self._paired()
         if self.replies_have_arguments:
@@ -299,7 +310,17 @@ class Recording:
             first, second = order[place - 1], order[place]
             if index[first] == index[second]:
                 lines = f"{self.source}:{self.line[second]}: index {index[second]} is also on line"
-                raise HistoryError(f"{lines} {self.line[first]}; indexes must be unique")
+                advice = "indexes must be unique; for several logs in one file, use --order time"
+                raise HistoryError(f"{lines} {self.line[first]}; {advice}")
+        self._arrange(order)
+
+    def reordered(self, order: Sequence[int]) -> "Recording":
+        """Return a recording of the same events in that order."""
+        other = copy(self)
+        other._arrange(order)
+        return other
+
+    def _arrange(self, order: Sequence[int]) -> None:
         for name, column in self._columns().items():
             setattr(self, name, array(column.typecode, [column[place] for place in order]))
 
@@ -392,15 +413,6 @@ class Recording:
             f"{are} stamped more than 1 ms before an earlier one, up to {worst / 1e6:.1f} ms; "
             "events are ordered as in the file, not by time"
         )
-
-
-def _stamp(time: object) -> int | None:
-    """Return a time in whole nanoseconds, MISSING if there is no finite one, or None if it is not a number."""
-    if time is None:
-        return MISSING
-    if not isinstance(time, int | float) or type(time) is bool:
-        return None
-    return int(time) if isfinite(time) and abs(time) < 1 << 62 else MISSING
 
 
 def _shown(value: object) -> str:

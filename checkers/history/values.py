@@ -143,7 +143,7 @@ def freeze(value: object) -> object:
     except TypeError:
         raise NotAValueError("cannot be hashed; use null, a number, a string or a list of them") from None
     if value != value:
-        raise NotAValueError("does not equal itself, so that no reply can be compared with it; use null")
+        raise NotAValueError("does not equal itself, so that no reply can be compared with it; use null for NaN")
     return value
 
 

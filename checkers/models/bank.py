@@ -5,11 +5,26 @@ moment (snapshot isolation). After Jepsen's `tests.bank`.
 """
 
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
+from fractions import Fraction
+from math import isfinite
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
 from splitbrain.checkers.models.stale_reads import FindAnomaly
+
+EXACT_DIGITS = 14  # of a float that was written as a decimal; sums of floats have more
+SMALLEST_COIN, ROUNDING_ERROR = Fraction(1, 10**4), Fraction(1, 10**6)
+
+
+class Amount(Fraction):
+    """An amount with a fraction, printed as a decimal."""
+
+    def __repr__(self) -> str:
+        return f"{Decimal(self.numerator) / self.denominator:f}"
+
+    __str__ = __repr__
 
 
 def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
@@ -19,7 +34,11 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     unless `overdrafts`.
     """
     start = frozen_initial("bank", initial)
-    total = start if start is None or type(start) is int else _total(start, overdrafts=True)
+    total = (
+        None
+        if start is None
+        else _total((start,) if isinstance(start, int | float | Decimal) else start, overdrafts=True)
+    )
     if isinstance(total, str):
         raise ModelError(f"model bank: the initial value must be the total or all balances: {total}")
 
@@ -27,7 +46,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
         if operation.f == "transfer" or operation.status != "ok":
             return total
         found = _total(operation.result, overdrafts)
-        return found if type(found) is int and total in (None, found) else ILLEGAL
+        return found if not isinstance(found, str) and total in (None, found) else ILLEGAL
 
     return Model(
         "bank",
@@ -40,7 +59,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     )
 
 
-def _total(balances: State, overdrafts: bool) -> int | str:
+def _total(balances: State, overdrafts: bool) -> int | Fraction | str:
     """Return the sum of the balances, or what is wrong with one of them."""
     named: Sequence[tuple[State, State]]
     if isinstance(balances, Mapping):
@@ -50,14 +69,31 @@ def _total(balances: State, overdrafts: bool) -> int | str:
         named = balances if is_named else [*enumerate(balances)]
     else:
         return f"{shown(balances)} is no list or map of balances"
-    total = 0
+    total: int | Fraction = 0
     for account, balance in named:
-        if type(balance) is not int:
-            return f"account {shown(account)} has {shown(balance)}, which is no whole number"
-        if balance < 0 and not overdrafts:
+        if balance is None:
+            return f"account {shown(account)} has null, which is no amount"
+        amount = balance if type(balance) is int else _exact(balance)
+        if amount < 0 and not overdrafts:
             return f"account {shown(account)} has {balance}, which is less than nothing"
-        total += balance
-    return total
+        total += amount
+    return total.numerator if total.denominator == 1 else Amount(total)
+
+
+def _exact(balance: object) -> Fraction:
+    """Return the amount that a balance stands for: 0.30000000000000004 is 30 cents. Raises ModelError."""
+    number = getattr(balance, "value", balance)  # of a decimal in EDN
+    if not isinstance(number, float | Decimal | Fraction) or not isfinite(number) or (number and not float(number)):
+        raise ModelError(f"a balance must be a number, not {shown(balance)}; convert it where it is recorded")
+    if not isinstance(number, float):
+        return Fraction(number)
+    written = Decimal(repr(float(number)))
+    coins = round(Fraction(written) / SMALLEST_COIN) * SMALLEST_COIN
+    if len(written.as_tuple().digits) <= EXACT_DIGITS and (Fraction(written) * 10**8).denominator == 1:
+        return Fraction(written)
+    if abs(coins - Fraction(written)) > ROUNDING_ERROR:
+        raise ModelError(f"the balance {number} was rounded, so that totals cannot be compared; record whole cents")
+    return coins
 
 
 def _wrong_total(initial: State, overdrafts: bool) -> FindAnomaly:

@@ -11,6 +11,7 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import Map
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
+from splitbrain.checkers.models.replies import DELETES, token_of
 
 Kinds = Sequence[Operation]
 MODEL_HINT = "name one with --model"
@@ -28,7 +29,7 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     names = {one.f for one in shapes}
     if not names:
         return "register"
-    known = [(model, fits) for model, (has, fits) in SHAPES.items() if names <= has]
+    known = [(model, fits) for model, (has, fits) in SHAPES.items() if names <= has | _deletes(model, names)]
     listed = _listed(names)
     if not known:
         raise ModelError(f"no built-in model has all of {listed}; the Python API takes models of your own")
@@ -39,6 +40,13 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     if fitting:
         raise ModelError(f"the values of {listed} fit several models, {_listed(fitting)}; {MODEL_HINT}")
     raise ModelError(f"the values of {listed} do not fit {_listed(model for model, _ in known)}; {MODEL_HINT}")
+
+
+def _deletes(model: str, names: set[str]) -> frozenset[str]:
+    """Return the names of `delete` in that model. Without any write, `remove` is that of a set."""
+    if model not in ("register", "kv"):
+        return frozenset()
+    return DELETES if names & {"write", "cas", "put", "get"} else DELETES - {"remove"}
 
 
 def _few(operations: History | Iterable[Operation]) -> tuple[Kinds, Kinds]:
@@ -132,7 +140,8 @@ def _texts(kinds: Kinds) -> bool:
     appended = {type(one.value) for one in kinds if one.f == "append"}
     if appended:
         return got <= {str} and appended <= {str, int}
-    return got <= {str, *(type(one.value) for one in kinds if one.f == "put")}
+    put = {type(one.value) for one in kinds if one.f == "put"}
+    return not put or got <= {str, *put}
 
 
 def _have_owners(kinds: Kinds) -> bool:
@@ -149,8 +158,8 @@ def _are_tokens(kinds: Kinds) -> bool:
     return not _numbers(kinds) <= {0, 1}
 
 
-def _numbers(kinds: Kinds) -> set[object]:
-    return {one.result for one in _ok(kinds, "acquire") if type(one.result) is int and one.result != one.value}
+def _numbers(kinds: Kinds) -> set[int | None]:
+    return {token_of(one.result) for one in _ok(kinds, "acquire") if one.result != one.value} - {None}
 
 
 def _is_number(value: object) -> bool:
@@ -179,7 +188,7 @@ SHAPES: dict[str, tuple[frozenset[str], Callable[[Kinds], bool]]] = {
     "set": (frozenset({"add", "remove", "read"}), _set),
     "counter": (frozenset({"add", "read"}), _counter),
     "kv": (frozenset({"get", "put", "append"}), _texts),
-    "queue": (frozenset({"enqueue", "dequeue"}), _anything),
+    "queue": (frozenset({"enqueue", "dequeue", "drain"}), _anything),
     "stack": (frozenset({"push", "pop"}), _anything),
     "mutex": (frozenset({"acquire", "release"}), lambda kinds: not _have_owners(kinds) and not _are_tokens(kinds)),
     "lock": (frozenset({"acquire", "release"}), lambda kinds: _have_owners(kinds) and not _are_tokens(kinds)),

@@ -1,11 +1,13 @@
-"""Replies in the terms of built-in models: `false` from an update, and null from a `get`.
+"""Replies in the terms of built-in models: `false` from an update, null from a `get`, tokens, and more.
 
 Clients say in several ways that an update did nothing, and that a key is missing. Models of the user's own get all
 replies as they were recorded.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,14 +19,17 @@ from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.history.recording import INVOKE, OK, TYPE_BITS
 from splitbrain.checkers.history.value_table import NOTHING
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean
-from splitbrain.checkers.history.wording import UPDATES
-from splitbrain.checkers.models.model import Model
+from splitbrain.checkers.history.wording import UPDATES, shown
+from splitbrain.checkers.models.drains import DRAIN, as_dequeues
+from splitbrain.checkers.models.model import Model, ModelError
 
 CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
 """Operations that clients expect to fail. If some answer true, others may answer null; if some answer 1, others 0."""
 ANSWERED: Final = UPDATES | CONDITIONAL | {"transfer"}
 """Operations that may answer `false` if they did nothing."""
 MISSING_TEXT: Final = ""
+DELETES: Final = frozenset({"delete", "del", "remove"})
+TOKEN, LIKE_A_TOKEN = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
 
 
 def translated(history: History, model: Model) -> History:
@@ -33,15 +38,80 @@ def translated(history: History, model: Model) -> History:
     An update that answered `false` did nothing: it failed, a cas because the value was another one. That is not so if
     booleans are also written, since some clients return the previous value.
 
-    In the model `kv`, a key without a value reads as "", also if the system says null.
+    In the model `kv`, a key without a value reads as "", also if the system says null. `delete` writes
+    that, or null to a register. Raises ModelError for a fencing token or a `drain` that cannot be read.
     """
+    unknown = _names(history) - model.operations
+    if unknown & DELETES and model.operations & {"put", "write"} and "txn" not in model.operations:
+        f = "put" if "put" in model.operations else "write"
+        history = _with(history, [_as_write(one, f) if one.f in DELETES else one for one in history])
     operations = history.operations
-    if isinstance(operations, RecordedOperations) and not _may_need_it(operations, model):
-        return history
-    found = _without_refusals(operations, model)
-    if model.appends:
-        found = _without_nulls(found)
-    if all(new is old for new, old in zip(found, operations, strict=True)):
+    if _may_need_it(operations, model):
+        found = _without_refusals(operations, model)
+        history = _with(history, _without_nulls(found) if "get" in model.operations else found)
+    if model.name == "fenced-lock" and any(map(_hides_token, history)):
+        history = _with(history, [_with_token(one, history) if _hides_token(one) else one for one in history])
+    if DRAIN in unknown and "dequeue" in model.operations:
+        history = as_dequeues(history, _size(model.initial))
+    return history
+
+
+def _names(history: History) -> set[str]:
+    return set(map(attrgetter("f"), history.columns.examples))
+
+
+def _size(state: object) -> int:
+    """Return at least the number of values in the state of any kind of queue."""
+    return max(1, sum(map(_size, state))) if isinstance(state, tuple | frozenset) else 1
+
+
+def _as_write(delete: Operation, f: str) -> Operation:
+    """Return a delete as a write. One that answered `false` did nothing."""
+    if delete.status == "ok" and delete.result == FALSE:
+        delete = replace(delete, status="fail", error="refused")
+    return replace(delete, f=f, value=None, result=None, echoed=False, recorded_as="delete")
+
+
+def token_of(reply: object) -> int | None:
+    """Return the fencing token in a reply: a number, its digits, or the only one in a list or so named in a map."""
+    if isinstance(reply, str | bytes):
+        return int(reply) if reply.isascii() and reply.isdigit() and len(reply) < 100 else None
+    if isinstance(reply, Mapping):
+        named = [value for name, value in reply.items() if re.search(TOKEN, str(name))]
+        reply = tuple(named or (value for name, value in reply.items() if re.search(LIKE_A_TOKEN, str(name))))
+    if isinstance(reply, tuple):
+        tokens = [token for token in map(token_of, reply) if token is not None]
+        return tokens[0] if len(tokens) == 1 else None
+    return reply if type(reply) is int else None
+
+
+def _hides_token(one: Operation) -> bool:
+    """Return whether the reply to an `acquire` says more than that it succeeded, but is no number."""
+    if one.f != "acquire" or one.status != "ok":
+        return False
+    return one.version is not None if _says_nothing(one) else type(one.result) is not int
+
+
+def _says_nothing(one: Operation) -> bool:
+    return (
+        one.result is None
+        or one.result == TRUE
+        or one.echoed
+        or (one.result == one.value and type(one.result) is not int)
+    )
+
+
+def _with_token(one: Operation, history: History) -> Operation:
+    token = one.version if _says_nothing(one) else token_of(one.result)
+    if token is None:
+        expected = 'expected a fencing token such as 34, "34" or {"token": 34}; the model `lock` needs none'
+        raise ModelError(f"{history.where(one)}: acquire returned {shown(one.result)}; {expected}")
+    return replace(one, result=token, echoed=False)
+
+
+def _with(history: History, found: Sequence[Operation]) -> History:
+    """Return the history with these operations in place of its own."""
+    if all(new is old for new, old in zip(found, history.operations, strict=True)):
         return history
     columns = Columns(found, history.columns.keys, history.columns.key, history.columns.events)
     return History(found, history.source, columns, history.note)
@@ -92,8 +162,15 @@ def _has_boolean(value: object) -> bool:
     return type(value) is Boolean or (isinstance(value, tuple) and any(type(one) is Boolean for one in value))
 
 
-def _may_need_it(operations: RecordedOperations, model: Model) -> bool:
+def _may_need_it(operations: Sequence[Operation], model: Model) -> bool:
     """Return whether a reply may have to be translated, without building all operations of a long history."""
+    has_texts = "get" in model.operations
+    if not isinstance(operations, RecordedOperations):
+        return (
+            has_texts
+            or bool(CONDITIONAL & model.operations)
+            or Boolean in map(type, map(attrgetter("result"), operations))
+        )
     recording = operations.recording
     code, value, names, table = recording.code, recording.value, recording.names, recording.table
     unusual = [FALSE] if table.has(FALSE) else []
@@ -103,8 +180,8 @@ def _may_need_it(operations: RecordedOperations, model: Model) -> bool:
         for name, number in names.items()
         if name in CONDITIONAL or (unusual and name in ANSWERED)
     }
-    if model.appends:
+    if has_texts:
         about = (("put", INVOKE), ("get", OK))
         odd |= {names[name] << TYPE_BITS | kind: {NOTHING} for name, kind in about if name in names}
-    events = chain(operations.ends, operations.calls if model.appends else ())
+    events = chain(operations.ends, operations.calls if has_texts else ())
     return bool(odd) and any(event >= 0 and value[event] in odd.get(code[event], ()) for event in events)

@@ -8,25 +8,28 @@ import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated, Literal, TypeVar
 
 from click.exceptions import Exit
 
 from splitbrain import checkers
-from splitbrain.checkers import Budget, History, HistoryError, ModelError, Result, Verdict, formats, models
+from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
 from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.formats.fields import ROLES
 from splitbrain.checkers.formats.files import STANDARD_INPUT, history_in
+from splitbrain.checkers.formats.initial_value import InitialValue, read_initial_value
+from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal, one_line, printable
-from splitbrain.harness.commands.initial_value import InitialValue, read_initial_value
 from splitbrain.harness.commands.recorded_workload import counts_versions, workload_of
 from splitbrain.harness.errors import UsageError
 
 Choice = TypeVar("Choice", bound=str)
-AUTO = "auto"
+GRACE_S = 0.5  # after the time limit, for a check to end by itself and say how far it got
+KILLED = "the process that checked it was killed, perhaps because memory ran out"
 MOST_NESTING = 10_000
 SPLIT = "values were read as [key value] and keys checked separately; use --keyed no to keep values whole"
 
@@ -60,8 +63,8 @@ class UnfinishedOperation:
 class Checked:
     """The result of one file, as text, since models cannot be sent between processes.
 
-    `model` is None if none could be guessed, `unfinished` if nobody asked. `note` and `disorder` are remarks on how the
-    file was read.
+    `model` is None if none could be guessed, `unfinished` if nobody asked. `notes` say how the file was read, by
+    topic.
     """
 
     path: Path
@@ -75,8 +78,7 @@ class Checked:
     guessed: bool
     picture: str | None = None
     unfinished: tuple[UnfinishedOperation, ...] | None = None
-    note: str = ""
-    disorder: str = ""
+    notes: dict[str, str] = field(default_factory=dict)
 
     def row(self) -> dict[str, object]:
         """Return the object that `--json` prints."""
@@ -94,9 +96,8 @@ class Checked:
             row["unfinished"] = [
                 {"operation": printable(one.operation), "fate": one.fate, "line": one.line} for one in self.unfinished
             ]
-        notes = [note for note in (self.note, self.disorder) if note]
-        if notes:
-            row["note"] = "; ".join(notes)
+        if self.notes:
+            row["note"] = printable("; ".join(self.notes.values()))
         return row
 
 
@@ -104,12 +105,14 @@ def check_command(
     paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
     model: Annotated[str, Flag(help="The specification; auto uses the only one that fits.")] = AUTO,
     form: Annotated[
-        str, Flag("--format", help="jsonl, json, edn, history-txt, jepsen-log; auto: by content.")
+        str, Flag("--format", help="jsonl, json, csv, edn, history-txt, jepsen-log; auto: by content.")
     ] = "auto",
-    init: Annotated[str, Flag(help="The initial value, as JSON or EDN.")] = "null",
+    init: Annotated[str, Flag(help="The initial value as JSON or EDN, a map of them by key, or unknown.")] = "null",
     failed_cas: Annotated[str, Flag(help="observe or ignore; auto: depends on the format.")] = "auto",
     nil_read: Annotated[str, Flag(help="value or unknown: what a successful read of nil means.")] = "value",
     keyed: Annotated[str, Flag(help="yes or no: whether values are [key value].")] = "auto",
+    order: Annotated[str, Flag(help="file or time: what orders events; auto: time for joined logs.")] = "auto",
+    fields: Annotated[list[str] | None, Flag("--field", help="What a field is called, such as result=got.")] = None,
     engine: Annotated[str, Flag(help="auto, register, search or reference.")] = "auto",
     time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None,
     memory_limit: Annotated[int | None, Flag(help="Bytes of memory per file.")] = None,
@@ -133,7 +136,7 @@ def check_command(
         _require_valid_options(paths, model, engine, time_limit, memory_limit)
         _require_writable(graph)
         limits, budget = _limits(max_line, max_nesting, max_ratio), Budget(seconds=time_limit, bytes=memory_limit)
-        conventions = _conventions(form, failed_cas, nil_read, truncated_tail, keyed)
+        conventions = _conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
         initial = read_initial_value(init, limits)
         explain = explain and not no_explain
         requests = [
@@ -161,7 +164,9 @@ def _report(checked: Sequence[Checked], graph: Path | None, as_json: bool) -> Ve
     return verdict
 
 
-def _conventions(form: str, failed_cas: str, nil_read: str, truncated_tail: str, keyed: str) -> formats.Conventions:
+def _conventions(
+    form: str, failed_cas: str, nil_read: str, truncated_tail: str, keyed: str, order: str, fields: Sequence[str]
+) -> formats.Conventions:
     """Return the options that say how to read files. Raises UsageError for an unknown choice."""
     return formats.Conventions(
         form=_one_of("--format", form, "auto", *formats.FORMATS),
@@ -169,7 +174,16 @@ def _conventions(form: str, failed_cas: str, nil_read: str, truncated_tail: str,
         nil_read=_one_of("--nil-read", nil_read, "value", "unknown"),
         truncated_tail=_one_of("--truncated-tail", truncated_tail, "error", "drop"),
         keyed=_one_of("--keyed", keyed, "auto", "yes", "no"),
+        order=_one_of("--order", order, "auto", "file", "time"),
+        fields=dict(map(_field, fields)),
     )
+
+
+def _field(given: str) -> tuple[str, str]:
+    role, _, name = given.partition("=")
+    if role not in ROLES or not name:
+        raise UsageError(f"--field {given}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
+    return role, name.removeprefix(":")
 
 
 def _require_valid_options(
@@ -209,9 +223,8 @@ def _check_all(requests: Sequence[FileCheck]) -> list[Checked]:
             rest = []
         results |= found
         rest = [request for request in rest if request.path not in results]
-    killed = "the process that checked it was killed, perhaps because memory ran out"
     return [
-        results.get(request.path) or _unchecked(request, Verdict.UNKNOWN, killed, time.perf_counter())
+        results.get(request.path) or _unchecked(request, Verdict.UNKNOWN, KILLED, time.perf_counter())
         for request in requests
     ]
 
@@ -262,7 +275,21 @@ def _unchecked(request: FileCheck, verdict: Verdict | Literal["error"], reason: 
 
 
 def _check(request: FileCheck) -> Checked:
-    """Return the result of one file or run directory. What is left of a longer history cannot be valid."""
+    """Return the result of one file or run directory, within the time limit."""
+    start, limit_s = time.perf_counter(), request.budget.seconds
+    if limit_s is None:
+        return _check_path(request)
+    from splitbrain.harness.commands.deadline import KilledError, within
+
+    try:
+        return within(limit_s + GRACE_S, lambda: _check_path(request))
+    except KilledError as killed:
+        reason = f"the time budget of {limit_s:g} s is spent" if killed.is_late else KILLED
+        return _unchecked(request, Verdict.UNKNOWN, reason, start)
+
+
+def _check_path(request: FileCheck) -> Checked:
+    """Return the same, however long it takes. What is left of a longer history cannot be valid."""
     start = time.perf_counter()
     checked = _check_history(request)
     if checked.verdict is Verdict.VALID and request.path.is_dir():
@@ -282,31 +309,19 @@ def _check_history(request: FileCheck) -> Checked:
     except SpentError as spent:  # the history was not read to its end
         return _unchecked(request, Verdict.UNKNOWN, str(spent), start)
     history = reading.history
+    notes = {"fields": reading.fields, "keys": SPLIT if reading.keyed else "", "times": history.note}
     if request.model == AUTO and (workload := workload_of(request.path)) is not None:
         result = workload.check(history, meter.part(steps=request.budget.steps).budget)
         done = replace(request, model=workload.name)
-        return _as_text(done, workload.name, result, time.perf_counter() - start, None, disorder=history.note)
+        return _as_text(done, workload.name, result, time.perf_counter() - start, None, notes)
     counted = request.path.is_dir() and counts_versions(request.path)
-    name = models.guess(history, counted=counted) if request.model == AUTO else request.model
-    initial, engine, all_keys = request.initial.of(name, reading), request.engine, request.all_keys
-    if request.model == AUTO and not counted and _has_versions(history, name):
-        name, result = checkers.check_versions(history, initial, engine=engine, all_keys=all_keys, meter=meter)
-        model = models.get(name, initial)
-    else:
-        model = models.get(name, initial)
-        result = checkers.check(history, model, engine=engine, all_keys=all_keys, meter=meter)
-    seconds = time.perf_counter() - start
-    unfinished = tuple(_unfinished(result, model, meter.part())) if request.explain else None
-    split = SPLIT if reading.keyed else ""
-    return _as_text(request, name, result, seconds, unfinished, split, history.note)
-
-
-def _has_versions(history: History, guessed: str) -> bool:
-    """Return whether the history is one of registers whose updates all tell their versions."""
-    if guessed == "versioned-register":
-        return True
-    updates = [one for one in history.columns.examples if one.f != "read" and one.status == "ok"]
-    return guessed in ("register", "cas-register") and bool(updates) and all(one.version is not None for one in updates)
+    judged = ModelCheck(
+        reading, request.model, request.initial, meter, request.engine, request.all_keys, counted
+    ).judged()
+    seconds, rest = time.perf_counter() - start, meter.part()
+    fates = (one for result, model in judged.parts for one in _unfinished(result, model, rest))
+    unfinished = tuple(fates) if request.explain else None
+    return _as_text(request, judged.name, judged.result, seconds, unfinished, notes | {"hint": judged.hint})
 
 
 def _as_text(
@@ -315,8 +330,7 @@ def _as_text(
     result: Result,
     seconds: float,
     unfinished: tuple[UnfinishedOperation, ...] | None,
-    note: str = "",
-    disorder: str = "",
+    notes: dict[str, str],
 ) -> Checked:
     """Return the result in a form that can be sent between processes."""
     guessed = request.model == AUTO
@@ -326,8 +340,8 @@ def _as_text(
 
         picture = svg(result.violation)
     fates = "".join(f"{one.fate:<6} {one.operation}\n" for one in unfinished or ())
-    split = f"keys: {note}\n" if note else ""
-    times = f"times: {disorder}\n" if disorder else ""
+    notes = {topic: note for topic, note in notes.items() if note}
+    noted = "".join(f"{topic}: {note}\n" for topic, note in notes.items())
     chosen = f"engine: {result.why if result.keys else f'{result.engine}, since {result.why}'}\n" if result.why else ""
     judged = f"model: {model}{' (guessed)' if guessed else ''}\n"
     window = "" if result.violation is None else f"{result.violation.table()}\n"
@@ -338,13 +352,12 @@ def _as_text(
         seconds=seconds,
         operations=result.operations,
         reason=result.reason,
-        text=f"{fates}{split}{times}{chosen}{judged}{window}{result.verdict}: {result.reason}",
+        text=f"{fates}{noted}{chosen}{judged}{window}{result.verdict}: {result.reason}",
         model=model,
         guessed=guessed,
         picture=picture,
         unfinished=unfinished,
-        note=note,
-        disorder=disorder,
+        notes=notes,
     )
 
 
@@ -395,10 +408,12 @@ def _print(checked: Sequence[Checked], verdict: Verdict, terminal: Terminal) -> 
     guessed = sum(one.guessed for one in checked)
     if guessed:
         terminal.lines([f"model: guessed for {guessed} of them; --model sets it"])
-    split = sum(bool(one.note) for one in checked)
+    split = sum("keys" in one.notes for one in checked)
     if split:
         terminal.lines([f"keys, in {split} of them: {SPLIT}"])
-    terminal.lines([f"times, in {one.path}: {one.disorder}" for one in checked if one.disorder])
+    terminal.lines(
+        [f"{topic}, in {one.path}: {note}" for one in checked for topic, note in one.notes.items() if topic != "keys"]
+    )
     judged = [one for one in checked if one.verdict != "error"]
     missing = f", {len(checked) - len(judged)} not checked" if len(judged) < len(checked) else ""
     count = sum(one.verdict is verdict for one in judged)

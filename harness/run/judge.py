@@ -15,6 +15,7 @@ import msgspec
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.explain.counterexample import counterexample
 from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
+from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.raft.invariants import check_invariants
 from splitbrain.checkers.result import Result, Verdict, merge
 from splitbrain.harness.environments.base import Node, Origin
@@ -170,6 +171,8 @@ def _linearizable(test: Test, events: Sequence[Event]) -> Check:
         result = test.new_workload().check(history, Budget(seconds=test.check_limit_s))
         if not isinstance(result, Result):
             raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
+    except ModelError as error:  # replies that do not fit the model
+        return Check(Verdict.UNKNOWN, str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
         return _crashed(error)
     if result.violation is not None:

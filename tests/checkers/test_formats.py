@@ -322,17 +322,17 @@ MISTAKES = {
     "not-utf-8": (b"{:process 0, :type :invoke, :f \xff}\n", "history:1: not UTF-8 text"),
     "number": ("{:process 0, :type :invoke, :f :write, :value 1x}\n", "history:1: malformed EDN: "),
     "odd-time": (
-        '{:time "1", :process 0, :type :invoke, :f :read}\n',
-        "history:1: time '1'; a time must be a number of",
+        '{:time "x", :process 0, :type :invoke, :f :read}\n',
+        "history:1: time 'x'; a time must be a number",
     ),
     "odd-index": (
         "{:index 1.5, :process 0, :type :invoke, :f :read}\n",
         "history:1: index 1.5; an index must be a whole",
     ),
-    "json-time": (JSON % '"time":"noon"', "history:1: not an event: Expected `int | float | null`, got `str`"),
-    "json-index": (JSON % '"index":1.5', "history:1: not an event: Expected `int | null`, got `float`"),
+    "json-time": (JSON % '"time":"noon"', "history:1: time 'noon'; a time must be"),
+    "json-index": (JSON % '"index":1.5', "history:1: index 1.5; an index must be"),
     "json-index-size": (JSON % '"index":99999999999999999999', "history:1: index 99999999999999999999 is out of range"),
-    "json-version": (JSON % '"version":true', "history:1: not an event: Expected `int | null`, got `bool`"),
+    "json-version": (JSON % '"version":true', "history:1: version True; a version must be"),
     "json-version-size": (
         JSON % '"time":1' + JSON % '"version":99999999999999999999',
         "history:2: version 99999999999999999999 is out of range",

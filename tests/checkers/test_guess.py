@@ -99,7 +99,7 @@ def test_where_none_fits_the_option_is_named(name: str) -> None:
         guessed(*steps)
 
 
-@pytest.mark.parametrize("names", [["add", "write"], ["enqueue", "drain"], ["append", "read"], ["re\nad"]])
+@pytest.mark.parametrize("names", [["add", "write"], ["enqueue", "purge"], ["append", "read"], ["re\nad"]])
 def test_where_no_model_knows_the_operations_they_are_named(names: list[str]) -> None:
     with pytest.raises(ModelError, match=r"no built-in model has all of .*; the Python API takes"):
         guessed(*((name, None, None) for name in names))

@@ -114,7 +114,7 @@ def test_where_keys_cannot_be_told_it_is_asked(name: str, tmp_path: Path) -> Non
 def test_all_that_has_a_key_is_taken_apart_where_it_is_asked_for(tmp_path: Path) -> None:
     texts = [text for text, _ in KEYED.values()] + [WRITES, FILLED, op(0, "cas", "[[1 2] [3 4]]")]
     for text in texts:
-        assert formats.load(file(tmp_path, text), keyed="yes").keyed
+        assert formats.load(file(tmp_path, text), formats.Conventions(keyed="yes")).keyed
     with pytest.raises(HistoryError, match=r"history.edn:1: value 5 is not a \[key value\]"):
         formats.read(file(tmp_path, op(0, "write", "5")), keyed="yes")
 

@@ -1,4 +1,4 @@
-"""What comes before what in a file of events: lines or indexes say, and times never do."""
+"""What comes before what in a file of events: lines or indexes say, whatever times do."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -134,7 +134,7 @@ def test_the_order_of_events_is_that_of_the_file(name: str, engine: str, tmp_pat
     verdict, text = STAMPED[name]
     path = tmp_path / "history"
     path.write_text(text)
-    assert check(formats.read(path), "register", engine=engine).verdict is verdict
+    assert check(formats.read(path, order="file"), "register", engine=engine).verdict is verdict
 
 
 def recorded(random: Random, count: int) -> list[Event]:

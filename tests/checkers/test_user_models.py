@@ -95,7 +95,7 @@ def test_values_may_be_states_and_are_shown_as_they_were_recorded(engine: str) -
     history = in_turn(op("write", [1, {"a": [True]}]), op("read", None, [1, {"a": [False]}]))
     result = check(history, Model("plain", None, step), engine=engine)  # type: ignore[arg-type]
     assert result.verdict is Verdict.INVALID
-    assert result.reason.endswith('the only possible state when it returned was [1, {"a": [true]}]')
+    assert 'only possible state when > returned: [1, {"a": [true]}]' in result.render()
 
 
 def test_a_value_cannot_be_changed_by_a_step() -> None:
@@ -297,8 +297,8 @@ def in_rooms(*rows: tuple[str, str, object]) -> list[Operation]:
 def test_a_state_that_may_span_keys_is_asked_about_if_it_matters(engine: str) -> None:
     history = in_rooms(("enter", "kitchen", None), ("enter", "cellar", None))
     with pytest.raises(ModelError, match=r"valid if each key has a state .* invalid if all share one; say"):
-        check(history, Model("one holder", None, moves), engine=engine)  # type: ignore[arg-type]
-    for per_key, verdict in ((True, "valid"), (False, "invalid")):
+        check(history, Model("full", 0, lambda inside, one: ILLEGAL if inside else len(one.key)), engine=engine)
+    for per_key, verdict in ((True, "valid"), (False, "invalid"), (None, "invalid")):
         said = Model("one holder", None, moves, per_key=per_key)  # type: ignore[arg-type]
         assert check(history, said, engine=engine).verdict == verdict
 

@@ -12,13 +12,13 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from splitbrain.checkers import formats, models
-from splitbrain.checkers.budget import Budget
+from splitbrain.checkers import formats
+from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.explain import counterexample as explained
+from splitbrain.checkers.formats.initial_value import InitialValue
+from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES
-from splitbrain.checkers.linearizable import check
-from splitbrain.checkers.models.guess import guess
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.result import Counterexample, Result, Verdict
 from splitbrain.harness.catalogue.facts import (
@@ -125,9 +125,10 @@ def _results_of_row(directory: Path) -> SavedResults | None:
 
 
 def _of_file(path: Path) -> Report:
-    history = formats.read(path)
+    reading = formats.load(path)
+    history = reading.history
     scale = Scale.of(history)
-    result = _checked(history, _CHECK_LIMIT_S)
+    result = _by_guess(reading, Budget(seconds=_CHECK_LIMIT_S))
     example = _found(result)
     data = _data(history, Spans(history, scale), scale, [], example, None, [])
     story = PageText(
@@ -165,11 +166,15 @@ def _checked(history: History, limit_s: float, workload: str = "") -> Result:
     budget = Budget(seconds=limit_s)
     if workload in WORKLOADS or workload in WORKLOADS.installed:
         return WORKLOADS.find(workload)().check(history, budget)
+    return _by_guess(formats.Reading(history, "jsonl", keyed=False), budget)
+
+
+def _by_guess(reading: formats.Reading, budget: Budget) -> Result:
+    """Return what `splitbrain check` says, or unknown where it would ask."""
     try:
-        model = models.get(guess(history))
+        return ModelCheck(reading, AUTO, InitialValue(), Meter(budget)).judged().result
     except ModelError as error:
-        return Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(history))
-    return check(history, model, budget=budget)
+        return Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(reading.history))
 
 
 def _broken(results: SavedResults) -> list[str]:

@@ -11,10 +11,12 @@ from splitbrain.checkers.formats.edn import read_all
 from splitbrain.checkers.formats.edn_atoms import EdnError, Float, Word
 from splitbrain.checkers.history.limits import FileLimits, make_room, too_deep
 from splitbrain.checkers.history.value_table import depth
+from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.models.beginnings import MAY_BE_UNKNOWN
 from splitbrain.checkers.models.multi_register import registers
-from splitbrain.harness.errors import UsageError
 
-TAKES_A_MAP = "multi-register"
+TAKES_A_MAP = ("multi-register", "bank")
+UNKNOWN = "unknown"
 EDN_BEGINS = (":", "{", "[", "(", "#")
 LONGEST_NUMBER = 19
 
@@ -23,50 +25,70 @@ LONGEST_NUMBER = 19
 class InitialValue:
     """The initial value as it was given: its text and its value."""
 
-    text: str
-    value: Any
+    text: str = "null"
+    value: Any = None
+
+    @property
+    def is_unknown(self) -> bool:
+        return self.text == UNKNOWN
+
+    @property
+    def is_default(self) -> bool:
+        return self.value is None and not self.is_unknown
+
+    def differs_by_key(self, model: str, reading: formats.Reading) -> bool:
+        """Return whether each key has an initial value of its own. Raises ModelError if the model cannot have that."""
+        if self.is_unknown and model not in MAY_BE_UNKNOWN:
+            raise ModelError(f"--init {UNKNOWN} is for single registers and kv; give {model} its initial value")
+        is_by_key = isinstance(self.value, dict) and model not in TAKES_A_MAP
+        if is_by_key and (model == "kv-unsplit" or not self.by_key(reading).keys() & reading.history.columns.keys):
+            raise ModelError(f"--init {self.text}: a map has a value for each key, but {model} checks none of these")
+        return self.is_unknown or is_by_key
+
+    def by_key(self, reading: formats.Reading) -> dict[object, object]:
+        return self._by_name(reading, set(reading.history.columns.keys))
 
     def of(self, model: str, reading: formats.Reading) -> object:
-        """Return the initial value in terms of that model and history. Raises UsageError for a map
-        that does not fit.
-        """
-        as_json = reading.form in ("jsonl", "json")
+        """Return the initial value of all keys, in terms of that model and history."""
+        if isinstance(self.value, dict) and model == "multi-register":
+            return [*self._by_name(reading, registers(reading.history)).items()]
+        return _as_edn(self.value) if reading.form in formats.OF_JEPSEN else _as_json(self.value)
+
+    def _by_name(self, reading: formats.Reading, named: Collection[object]) -> dict[object, object]:
+        as_json = reading.form not in formats.OF_JEPSEN
         value = _as_json(self.value) if as_json else _as_edn(self.value)
-        if not isinstance(value, dict):
-            return value
-        if model != TAKES_A_MAP:
-            raise UsageError(f"--init {self.text}: only {TAKES_A_MAP} takes a map, not {model}")
-        named = registers(reading.history)
-        return [(_register(name, named, as_json), held) for name, held in value.items()]
+        return {_register(name, named, as_json): held for name, held in value.items()}
 
 
 def read_initial_value(text: str, limits: FileLimits) -> InitialValue:
-    """Return the value in this text. Raises UsageError if it is neither JSON nor EDN, or nested too deeply."""
+    """Return the value in this text. Raises ModelError if it is neither JSON nor EDN, or nested too deeply."""
+    if text == UNKNOWN:
+        return InitialValue(text, None)
     make_room(limits, text.count("[") + text.count("{"))
     try:
         value = msgspec.json.decode(text)
     except RecursionError:
-        raise UsageError(f"--init: {too_deep(limits)}") from None
+        raise ModelError(f"--init: {too_deep(limits)}") from None
     except msgspec.DecodeError as error:
         value = _parse_edn(text, f"--init {text}: {error}; expected a JSON value, or EDN such as {{:x 0}}")
     if depth(value, limits.nesting) > limits.nesting:
-        raise UsageError(f"--init: {too_deep(limits)}")
+        raise ModelError(f"--init: {too_deep(limits)}")
     return InitialValue(text, value)
 
 
 def _parse_edn(text: str, mistake: str) -> Any:  # noqa: ANN401 - any EDN value
-    """Return the value of a text in EDN. Raises UsageError with the message `mistake` unless there is exactly one."""
+    """Return the value of a text in EDN. Raises ModelError with the message `mistake` unless there is exactly one."""
     try:
         found = read_all(text) if text[:1] in EDN_BEGINS else []
     except EdnError:
         found = []
     if len(found) != 1:
-        raise UsageError(mistake)
+        raise ModelError(mistake)
     return found[0]
 
 
 def _register(name: object, named: Collection[object], as_json: bool) -> object:
-    """Return the register that a string in a map refers to, since JSON has neither keywords nor numbers as keys."""
+    """Return the key or register that a string refers to, since JSON has neither keywords nor numbers as names."""
     if not isinstance(name, str) or name in named:
         return name
     meant: list[object] = [int(name)] if name.isdecimal() and len(name) < LONGEST_NUMBER else []

@@ -1,0 +1,206 @@
+"""Records with named fields, as JSON, CSV and EDN have them: which field says what.
+
+A record is an event, a whole operation with its start and end, or a remark on the test. The first record of an
+operation shows which of the two a file has. What is not understood is remembered, so that it can be named.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.checkers.formats.edn_atoms import Word
+from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
+from splitbrain.checkers.history.recording import TYPES
+from splitbrain.checkers.history.stamps import stamp
+from splitbrain.checkers.history.wording import LOOKS, shown
+
+Record = Mapping[str, Any]
+OURS = frozenset(Event.__struct_fields__)
+ROLES = (*Event.__struct_fields__, "result", "start", "end")
+QUERIES = LOOKS | {"drain", "generate"}
+"""Operations that are called for their results."""
+
+_TIME = r"(ed)?(time|at|ts|timestamp)?(ns|us|ms|s)?"
+RESULT = r"result|res|output|out|response|resp|reply|answer|ret|returnvalue|retval"
+OF_EVENTS = {
+    "process": r"(process|client|thread|worker|session)(id)?|proc|pid|tid",
+    "f": r"op|operation|method|function|action|command|cmd",
+    "time": r"t|ts|at|time(stamp)?(ns|us|ms|s)?",
+}
+OF_OPERATIONS = {
+    "process": OF_EVENTS["process"],
+    "f": OF_EVENTS["f"],
+    "type": r"status|outcome|ok|success",
+    "value": r"val|input|arg|argument",
+    "result": RESULT,
+    "error": r"err",
+    "start": rf"(start|begin|call|invoke?|invocation){_TIME}|t0|tstart",
+    "end": rf"(end|finish|return|complete?|completion|stop){_TIME}|t1|tend",
+}
+"""Other names of our fields, in lower case and without punctuation."""
+
+OUTCOMES: dict[str, Status] = {
+    **dict.fromkeys(("ok", "success", "true"), "ok"),
+    **dict.fromkeys(("fail", "mismatch"), "fail"),
+    # Only Jepsen's word promises that nothing happened. To other programs, a timeout is a failure too.
+    **dict.fromkeys(("info", "unknown", "timeout", "error", "failed", "failure", "false"), "info"),
+}
+FORMS = (
+    "an event needs type, process and f, a whole operation f, start and end; "
+    "--field f=NAME says what one of them is called"
+)
+MOST_IGNORED = 64
+
+
+class Ignored(NamedTuple):
+    """The first value of a field that is not read, and the event that had it."""
+
+    line: int
+    value: object
+    event: Event
+
+
+class Fields:
+    """The fields of one file. `names` maps roles to what they are called there, beginning with those that are given."""
+
+    def __init__(self, source: str, given: Mapping[str, str] | None = None) -> None:
+        self.source, self.given = source, given or {}
+        self.names = dict(self.given)
+        self.ignored: dict[str, Ignored] = {}
+        self.seen: set[str] = set()
+        self.remarks = self.first_remark = 0
+        self.are_operations: bool | None = None
+
+    def events(self, record: Record, line: int) -> Sequence[Event]:
+        """Return the events of a record: none, one, or a call and its completion. Raises HistoryError."""
+        if self.are_operations is None:
+            self._begin(record)
+        elif not self.seen.issuperset(record):
+            self._learn(record, OF_OPERATIONS if self.are_operations else {})
+        found = {role: record[name] for role, name in self.names.items() if name in record}
+        process, f, kind = _plain(found.get("process")), _plain(found.get("f")), _plain(found.get("type"))
+        if process == NEMESIS:
+            return [_event(found, kind if _is_type(kind) else "info", process, f if f and type(f) is str else NEMESIS)]
+        if record and process is None and (f is None if self.are_operations else _is_remark(f, kind)):
+            self.remarks, self.first_remark = self.remarks + 1, self.first_remark or line
+            return []
+        for role in ("f", "start") if self.are_operations else ("type", "process", "f"):
+            if found.get(role) is None:
+                raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {FORMS}")
+        if type(process) in (list, dict) or type(f) is not str:
+            expected = "a process must be a whole number or a string, and f must be the name of an operation"
+            raise HistoryError(
+                f"{self.source}:{line}: not an event: process {shown(process)}, f {shown(f)}; {expected}"
+            )
+        if self.are_operations:
+            events = self._operation(found, f"of line {line}" if process is None else process, f, line)
+        else:
+            events = [_event(found, kind, process, f)]
+        if len(found) < len(record) or self.given:
+            self._ignore(record, line, events[-1])
+        return events
+
+    def _begin(self, record: Record) -> None:
+        """Learn from the first record of a client whether records are whole operations, and what fields are called."""
+        self.names, self.seen = dict(self.given), set()
+        self._learn(record, OF_OPERATIONS)
+        are_operations = "start" in self.names and _plain(record.get(self.names.get("type", ""))) != "invoke"
+        if not are_operations:
+            self.names, self.seen = dict(self.given), set()
+            self._learn(record, OF_EVENTS)
+        process, f = (_plain(record.get(self.names.get(role, role))) for role in ("process", "f"))
+        if f is not None and process != NEMESIS and (are_operations or process is not None):
+            self.are_operations = are_operations
+
+    def _learn(self, record: Record, aliases: Mapping[str, str]) -> None:
+        """Give roles to new fields. Our own names come first, and a role that several fields fit is given to none."""
+        new = [name for name in record if name not in self.seen]
+        self.seen.update(new if len(self.seen) < MOST_IGNORED else set(self.given.values()).intersection(new))
+        roles = [role for role in ROLES if role in OURS or role in aliases]
+        taken = {name for role, name in self.names.items() if role != "result"}
+        self.names = {role: role for role in roles if role in new and role not in taken} | self.names
+        for role, pattern in (*zip(roles, roles, strict=True), *aliases.items()) if aliases else ():
+            fitting = [name for name in new if name not in self.names.values() and is_called(name, pattern)]
+            if len(fitting) == 1:
+                self.names.setdefault(role, fitting[0])
+
+    def _ignore(self, record: Record, line: int, event: Event) -> None:
+        for name, value in record.items():
+            is_new = name not in self.ignored and name not in self.names.values()
+            if is_new and value is not None and len(self.ignored) < MOST_IGNORED:
+                self.ignored[name] = Ignored(line, value, event)
+
+    def _operation(self, found: Record, process: Process, f: str, line: int) -> list[Event]:
+        """Return the events of a whole operation. Without a result, its value is the argument or what a query found."""
+        is_result = "result" not in found and f in QUERIES and f != "txn"
+        value, key = None if is_result else found.get("value"), found.get("key")
+        call = Event(time=found["start"], type="invoke", process=process, f=f, key=key, value=value)
+        end = _event(found, self._status(found, f, line), process, f)
+        return [call, replace(end, index=MISSING, time=found.get("end"))]
+
+    def _status(self, found: Record, f: str, line: int) -> Status:
+        kind, error, result = found.get("type"), found.get("error"), found.get("result")
+        if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
+            kind = result
+        if kind is None:
+            kind = "ok" if not error else "fail" if error == "mismatch" else "info"
+        status = OUTCOMES.get(str(_plain(kind)).lower())
+        if status is None:
+            expected = "expected ok, fail (it certainly did not happen) or info (nobody knows)"
+            raise HistoryError(f"{self.source}:{line}: {self.names['type']} {shown(kind)}; {expected}")
+        return "info" if stamp(found.get("end")) == MISSING else status
+
+    def require_complete(self, events: int) -> None:
+        """Raise HistoryError, at the end of the file, if something was in none of its records."""
+        for role, name in self.given.items():
+            if name not in self.seen and name not in OURS:
+                raise HistoryError(f"{self.source}: --field {role}={name}: no operation has a field of that name")
+        if self.remarks and not events:
+            raise HistoryError(f"{self.source}:{self.first_remark}: not an event, nor is any other line; {FORMS}")
+        if self.are_operations and "end" not in self.names:
+            raise HistoryError(f"{self.source}: operations have a start but no end; add it, or use --field end=NAME")
+
+
+def is_called(name: str, pattern: str) -> bool:
+    """Return whether the name fits the pattern, whatever its case and punctuation."""
+    return re.fullmatch(pattern, re.sub(r"[\W_]", "", name).lower()) is not None
+
+
+def _is_type(kind: object) -> bool:
+    return isinstance(kind, str) and kind in TYPES
+
+
+def _is_remark(f: object, kind: object) -> bool:
+    """Return whether a record without a process is about the test, rather than an event that lacks one."""
+    return kind == "info" or (f is None and not _is_type(kind))
+
+
+def _event(found: Record, kind: Any, process: Any, f: Any) -> Event:  # noqa: ANN401 - the history says what they may be
+    error, version = found.get("error"), found.get("version", UNSET)
+    return Event(
+        index=found.get("index", MISSING),
+        time=found.get("time", MISSING),
+        type=kind,
+        process=process,
+        f=f,
+        key=found.get("key"),
+        value=found["result"] if kind != "invoke" and _has_result(found, f) else found.get("value"),
+        error=UNSET if error is None else str(error),
+        version=int(version) if type(version) is str and re.fullmatch("[0-9]{1,18}", version) else version,
+        actual=found.get("actual", UNSET),
+        replied=found.get("replied", UNSET),
+    )
+
+
+def _has_result(found: Record, f: str) -> bool:
+    """Return whether a completion has its result apart. Beside the value of a read, `true` only says that it worked."""
+    is_flag = found.get("result") is True and f in QUERIES - {"contains"} and "value" in found and "start" not in found
+    return "result" in found and not is_flag
+
+
+def _plain(value: Any) -> Any:  # noqa: ANN401 - as above
+    """Return a keyword without its colon, and anything else as it is."""
+    return str(value).removeprefix(":") if type(value) in (str, Word) else value

@@ -1,0 +1,68 @@
+"""Fields that were not read: name them, and ask about those that the verdict may depend on."""
+
+from collections.abc import Iterator
+
+from splitbrain.checkers.formats.fields import QUERIES, RESULT, Fields, is_called
+from splitbrain.checkers.history import History, HistoryError
+from splitbrain.checkers.history.wording import UPDATES, listed, one_line, shown
+
+HARMLESS = r".*(latency|duration|elapsed|time|node|host|server|id|attempts?|retries|exception|final|debug)(ns|us|ms|s)?"
+TOKEN = r".*(token|fence)"
+SUCCESS = rf"{RESULT}|ok|success|succeeded|swapped|applied|acquired|granted"
+KEY = r"k|register|reg|object|obj|path|.+key|keyname"
+
+
+def note(fields: Fields) -> str:
+    """Return what was read under another name or not at all, or ""."""
+    return one_line("; ".join(_notes(fields)))
+
+
+def _notes(fields: Fields) -> Iterator[str]:
+    renamed = [f"{shown(name)} as {role}" for role, name in fields.names.items() if name != role]
+    if renamed:
+        yield f"read {', '.join(renamed)}"
+    if fields.ignored:
+        yield f"ignored {listed(fields.ignored, 12)}"
+    if fields.remarks:
+        lines = "1 line" if fields.remarks == 1 else f"{fields.remarks} lines"
+        yield f"skipped {lines} without a process, from line {fields.first_remark}"
+
+
+def require_values(fields: Fields, history: History) -> None:
+    """Raise HistoryError if no update has an argument, or no query a result, and an ignored field may hold them."""
+    for name, (_, _, event) in fields.ignored.items():
+        if is_called(name, HARMLESS):
+            continue
+        if "value" not in fields.given and event.f in UPDATES and all(one.value is None for one in history):
+            raise HistoryError(_question(fields, name, "value", "no operation has an argument"))
+        if "result" not in fields.given and (event.type == "ok" or is_called(name, RESULT)):
+            asked = {"acquire"} if is_called(name, TOKEN) else QUERIES - {"txn"}
+            if f := _without_results(history, frozenset(asked)):
+                raise HistoryError(_question(fields, name, "result", f"no {f} has a result"))
+
+
+def _without_results(history: History, names: frozenset[str]) -> str:
+    """Return one of the names if such operations succeeded, all without a result; else ""."""
+    f = ""
+    for one in history:
+        if one.status == "ok" and one.f in names:
+            if one.result is not None and not (one.echoed and one.f == "acquire"):
+                return ""
+            f = one.f
+    return f
+
+
+def doubt(fields: Fields, history: History) -> str:
+    """Return the question to ask before the history is called invalid, or ""."""
+    for name, (_, value, _) in fields.ignored.items():
+        if "result" not in fields.given and type(value) is bool and is_called(name, SUCCESS):
+            return _question(fields, name, "result", "not linearizable if every `ok` took effect")
+        if "key" not in fields.given and history.columns.keys == [None] and is_called(name, KEY):
+            return _question(fields, name, "key", "not linearizable as one object")
+    return ""
+
+
+def _question(fields: Fields, name: str, role: str, problem: str) -> str:
+    where, usual = f"{fields.source}:{fields.ignored[name].line}", "value" if role == "result" else role
+    options = f"use --field {role}={name} if it holds the {role}, or else --field {role}={usual}"
+    return one_line(f"{where}: {problem}, but the field {shown(name)} was ignored; {options}")

@@ -1,0 +1,169 @@
+"""Check a history that was read from a file: with which model, from which initial values, and in which order.
+
+A file leaves some of this open. Where the verdict depends on it, the user is asked.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from splitbrain.checkers import formats, models
+from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.formats.initial_value import InitialValue
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.order import Disorder
+from splitbrain.checkers.history.wording import UPDATES, shown
+from splitbrain.checkers.linearizable import anything_completed, check, check_versions, merged
+from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.models.beginnings import MAY_BE_UNKNOWN, beginnings
+from splitbrain.checkers.models.multi_register import steps
+from splitbrain.checkers.models.replies import translated
+from splitbrain.checkers.result import Result, Verdict, Violation
+
+AUTO = "auto"
+WITH_VERSIONS = ("versioned-register", "revision-register", "fenced-lock")
+NIL_READ = "a read of nil counts as a read of that value, unlike in Knossos; --nil-read unknown lets it fit any"
+OLDER_DATA = "if there was data before the history began, use --init unknown, or give its values with --init"
+UNORDERED = "only the order is wrong; if the queue promises none, use --model unordered-queue"
+
+
+class Judged(NamedTuple):
+    """A result and the name of its model. `parts` are the results that it is made of, each with its own model."""
+
+    name: str
+    result: Result
+    parts: tuple[tuple[Result, models.Model], ...]
+    hint: str = ""
+
+
+@dataclass(frozen=True)
+class ModelCheck:
+    """How to check what was read. `counted`: versions are known to count the updates of each key."""
+
+    reading: formats.Reading
+    model: str
+    initial: InitialValue
+    meter: Meter
+    engine: str = "auto"
+    all_keys: bool = False
+    counted: bool = False
+
+    def judged(self) -> Judged:
+        """Return the result. Raises ModelError with a question."""
+        history = self.reading.history
+        name = models.guess(history, counted=self.counted) if self.model == AUTO else self.model
+        judged = self._in_either_order(self._of(history, name), name)
+        if judged.result.question:
+            raise ModelError(judged.result.question)
+        if judged.result.violation is None:
+            is_ignored = judged.name not in WITH_VERSIONS and any(
+                one.version is not None for one in history.columns.examples
+            )
+            return judged._replace(hint=f"model {judged.name} ignores the versions in replies" if is_ignored else "")
+        if doubt := self.reading.doubt or self._about_argument(judged.result.violation.blocked, name):
+            raise ModelError(doubt)
+        return judged._replace(hint="; ".join(self._hints(judged.result.violation, name)))
+
+    def _in_either_order(self, judged: Judged, name: str) -> Judged:
+        """Return the result by lines, unless times contradict them and lead to another one."""
+        reading, verdict = self.reading, judged.result.verdict
+        if reading.by_time is None or verdict is Verdict.UNKNOWN:
+            return judged
+        if verdict is Verdict.VALID and reading.disorder is Disorder.OVERLAP:  # which only allows more
+            return judged
+        other = self._of(reading.by_time(), name)
+        if other.result.verdict in (verdict, Verdict.UNKNOWN):
+            return judged if other.result.verdict is verdict else other
+        raise ModelError(
+            f"{reading.history.source}: {verdict} in the order of lines, but {other.result.verdict} in that of times; "
+            "use --order file if lines were written as things happened, or --order time if all times are of one clock"
+        )
+
+    def _of(self, history: History, name: str) -> Judged:
+        if not self.initial.differs_by_key(name, self.reading):
+            return self._from(history, name, self.initial.of(name, self.reading))
+        model, found = models.get(name), list[Judged]()
+        given = {} if self.initial.is_unknown else self.initial.by_key(self.reading)
+        parts = [part for part in translated(history, model).by_key() if anything_completed(part, model)]
+        for part in parts:
+            found.append(
+                self._from_any(part, name)
+                if self.initial.is_unknown
+                else self._from(part, name, given.get(part.columns.keys[0]))
+            )
+            if found[-1].result.verdict is Verdict.INVALID and not self.all_keys:
+                break
+        if len(parts) < 2:
+            return found[0] if found else self._from(history, name, None)
+        result = merged([one.result for one in found], len(parts), history)
+        return Judged(
+            next((one.name for one in found if one.name != name), name), result, tuple(one.parts[0] for one in found)
+        )
+
+    def _from_any(self, history: History, name: str) -> Judged:
+        """Return the result for the initial value that explains most of the history of one key."""
+        refuted: list[tuple[int, Judged]] = []
+        undecided = None
+        for initial in beginnings(history):
+            judged = self._from(history, name, initial)
+            if judged.result.verdict is Verdict.VALID:
+                return judged
+            if judged.result.violation is not None:
+                refuted.append((judged.result.violation.blocked.return_rank, judged))
+            elif undecided is None or undecided.result.question:
+                undecided = judged
+        if undecided is not None and not (undecided.result.question and refuted):
+            return undecided
+        return max(refuted, key=lambda pair: pair[0])[1]
+
+    def _from(self, history: History, name: str, initial: object) -> Judged:
+        engine, all_keys, meter = self.engine, self.all_keys, self.meter
+        if self.model == AUTO and not self.counted and _has_versions(history, name):
+            name, result = check_versions(history, initial, engine=engine, all_keys=all_keys, meter=meter)
+        else:
+            result = check(history, models.get(name, initial), engine=engine, all_keys=all_keys, meter=meter)
+        return Judged(name, result, ((result, models.get(name, initial)),))
+
+    def _about_argument(self, read: Operation, name: str) -> str:
+        """Return a question if a read was asked for something, which the guessed model has ignored."""
+        if self.model != AUTO or name not in MAY_BE_UNKNOWN or read.f not in ("read", "get"):
+            return ""
+        if read.key is not None or read.value is None or read.echoed or read.value in (0, "", ()):
+            return ""
+        problem = f"{read.f} has the argument {shown(read.value)}, which model {name} ignores"
+        return f"{self.reading.history.where(read)}: {problem}; record a key as `key`, or confirm with --model {name}"
+
+    def _hints(self, violation: Violation, name: str) -> Iterator[str]:
+        """Yield the options that may change an invalid verdict. Raises ModelError if that is too likely."""
+        history, of_jepsen = self.reading.history, self.reading.form in formats.OF_JEPSEN
+        if of_jepsen and any(_reads_nil(one, name) for one in violation.window):
+            yield NIL_READ
+        if name in MAY_BE_UNKNOWN and self.initial.is_default and _comes_first(violation):
+            yield OLDER_DATA
+        if name == "queue" and self.model == AUTO:
+            unordered = replace(self, meter=self.meter.part(share=0.5))._of(history, "unordered-queue").result.verdict
+            if of_jepsen and unordered is not Verdict.INVALID:  # Jepsen's own checkers of queues ask for no order
+                verdicts = f"invalid as a queue, but {unordered} as an unordered-queue"
+                raise ModelError(f"{history.source}: {verdicts}, and both fit; name one with --model")
+            if unordered is Verdict.VALID:
+                yield UNORDERED
+
+
+def _reads_nil(one: Operation, name: str) -> bool:
+    if one.status == "ok" and one.f == "txn" and name == "multi-register":
+        return any(not step.writes and step.value is None for step in steps(one))
+    return one.status == "ok" and one.f == "read" and one.result is None
+
+
+def _comes_first(violation: Violation) -> bool:
+    """Return whether no update had replaced the initial value when the blocked operation was called."""
+    updates = (one for one in violation.prefix if one.f in UPDATES - {"append"} or one.f == "cas")
+    return not any(one.status == "ok" and one.return_rank < violation.blocked.call_rank for one in updates)
+
+
+def _has_versions(history: History, guessed: str) -> bool:
+    """Return whether the history is one of registers whose updates all tell their versions."""
+    if guessed not in ("register", "cas-register"):
+        return guessed == "versioned-register"
+    updates = [one for one in history.columns.examples if one.f in ("write", "cas") and one.status == "ok"]
+    return bool(updates) and all(one.version is not None for one in updates)
