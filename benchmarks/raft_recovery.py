@@ -4,6 +4,7 @@ python benchmarks/raft_recovery.py failover    from kill -9 of the leader to the
 python benchmarks/raft_recovery.py restart     of a node with many entries, without and with a snapshot
 python benchmarks/raft_recovery.py trace       throughput with and without --trace, in alternating rounds
 python benchmarks/raft_recovery.py writes      memory and disk of the nodes under many writes, and a restart afterwards
+python benchmarks/raft_recovery.py snapshot    the slowest write while a node with many registers takes a snapshot
 """
 
 import argparse
@@ -26,7 +27,7 @@ from splitbrain.raft_impl.codec import encode
 from splitbrain.raft_impl.node import Node, NodeConfig
 from splitbrain.raft_impl.storage.files import DirectoryFiles
 from splitbrain.raft_impl.storage.wal import Wal
-from splitbrain.raft_impl.types import Entry, HardState, Write
+from splitbrain.raft_impl.types import Configuration, Entry, HardState, Snapshot, State, Write
 
 _BATCH = 1000
 
@@ -93,6 +94,41 @@ def restart(data: Path, count: int) -> dict[str, object]:
     return result
 
 
+def snapshot(data: Path, count: int) -> dict[str, object]:
+    """Return how one client's writes fare while a single node takes a snapshot of that many registers of 64 bytes."""
+    files = DirectoryFiles(data / "n1")
+    wal = Wal(files, "n1", cluster="n1,n2,n3")
+    state = State(0, {f"user:{number}": ("v" * 64, 1) for number in range(count)})
+    wal.sync_target(Snapshot(1, 1, Configuration(("n1",)), state))()
+    wal.close()
+    files.close()
+
+    async def write_times_s() -> list[float]:
+        times_s = []
+        async with Client({"n1": cluster.addresses["n1"]}, timeout_s=60, attempt_s=60) as client:
+            status = await client.status("n1")
+            while status.snapshot == 1:
+                start = time.perf_counter()
+                await client.write("x", 1)
+                status = await client.status("n1")
+                if status.applied > due:
+                    times_s.append(time.perf_counter() - start)
+        return times_s
+
+    due = 3000
+    cluster = raft_cluster(data, ("--snapshot-entries", str(due)))
+    cluster.commands = {"n1": cluster.commands["n1"]}
+    with running(cluster):
+        cluster.leader(timeout_s=120)
+        times_s = asyncio.run(write_times_s())
+    return {
+        "registers": count,
+        "snapshot_s": round(sum(times_s), 2),
+        "writes_meanwhile": len(times_s),
+        "slowest_write_ms": round(1000 * max(times_s)),
+    }
+
+
 def trace(data: Path, count: int) -> dict[str, object]:
     """Return the median rates of 64 writing clients with and without a trace."""
     rates: dict[str, list[float]] = {"plain": [], "traced": []}
@@ -155,6 +191,7 @@ def main() -> None:
     measures = {
         "failover": (failover, 100),
         "restart": (restart, 1_000_000),
+        "snapshot": (snapshot, 2_000_000),
         "trace": (trace, 5),
         "writes": (writes, 1_000_000),
     }

@@ -1,4 +1,4 @@
-"""A node as a server: the only place with sockets, clocks and a thread.
+"""A node as a server: the only place with sockets, clocks and threads.
 
 One event loop feeds the node and does what it returns. Disk syncs run in a thread beside it, so the node accepts
 requests while a sync is under way, which is where batches come from. Every duration that Raft knows is counted in ticks
@@ -10,6 +10,7 @@ import os
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, TextIO
@@ -137,7 +138,9 @@ class Server:
         server = await loop.create_server(lambda: Incoming(self), host, port, backlog=1024)
         self.port = server.sockets[0].getsockname()[1]
         self._finished = loop.create_future()
-        self._disk = SyncThread(loop, self._on_synced)
+        self._disk = SyncThread(loop, partial(self._on_durable, self._node.synced))
+        self._snapshots = SyncThread(loop, partial(self._on_durable, self._node.background_done))
+        self._node.background = self._snapshots.run
         self._log.event("listening", host=host, port=self.port, boot=self._node.boot, pid=os.getpid())
         self._dial_members()
         ticking = loop.create_task(self._keep_ticking())
@@ -176,6 +179,7 @@ class Server:
         for link in self._links.values():
             await link.close()
         self._disk.close()
+        self._snapshots.close()
         self._node.close()
 
     # Time
@@ -297,13 +301,13 @@ class Server:
             if connection is not None:
                 connection.write(b"".join(parts))
 
-    def _on_synced(self, error: OSError | None) -> None:
+    def _on_durable(self, tell_node: Callable[[], None], error: OSError | None) -> None:
         if self._finished is None or self._finished.done():
             return
         if error is not None:
             self._fail(DiskFailedError(str(error)))
             return
-        self._node.synced()
+        tell_node()
         self._pump()
 
     def _on_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -1,11 +1,14 @@
 """A snapshot on its way from a leader to a follower, in chunks (Raft 7)."""
 
+from itertools import islice
 from zlib import crc32
 
-from splitbrain.raft_impl.codec import FrameError, decode_snapshot, encode
+from splitbrain.raft_impl.codec import FrameError, decode_snapshot
+from splitbrain.raft_impl.pieces import pieces_of
 from splitbrain.raft_impl.types import InstallSnapshot, Snapshot
 
 MAX_SNAPSHOT_BYTES = 1 << 32
+_PIECES_AT_ONCE = 50
 
 
 class SnapshotChunks:
@@ -49,13 +52,23 @@ class SnapshotChunks:
 class SnapshotTransfer:
     """One snapshot on its way to one peer. It keeps its own copy, so a newer snapshot does not disturb it."""
 
-    __slots__ = ("_checksum", "_data", "_snapshot", "offset")
+    __slots__ = ("_checksum", "_data", "_pieces", "_snapshot", "offset")
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self._data = encode(snapshot)
-        self._checksum = crc32(self._data)
+        self._pieces = pieces_of(snapshot)
+        self._data = bytearray()
+        self._checksum = 0
         self.offset = 0
+        self.prepare()
+
+    def prepare(self) -> bool:
+        """Encode some more of the snapshot, and return whether chunks can be sent. Takes milliseconds."""
+        pieces = list(islice(self._pieces, _PIECES_AT_ONCE))
+        for piece in pieces:
+            self._data += piece
+            self._checksum = crc32(piece, self._checksum)
+        return len(pieces) < _PIECES_AT_ONCE
 
     @property
     def index(self) -> int:
@@ -63,7 +76,7 @@ class SnapshotTransfer:
 
     def chunk(self, term: int, max_bytes: int) -> InstallSnapshot:
         """Return the message with the chunk at `offset`."""
-        snapshot, data = self._snapshot, self._data[self.offset : self.offset + max_bytes]
+        snapshot, data = self._snapshot, bytes(self._data[self.offset : self.offset + max_bytes])
         return InstallSnapshot(
             term, snapshot.index, snapshot.term, len(self._data), self._checksum, self.offset, data
         )  # fmt: skip

@@ -33,7 +33,7 @@ PURE = [
         for name in (
             *("replica", "following", "leading", "electing", "core", "membership", "transfer"),
             *("log", "progress", "quorum", "readonly", "register", "sessions", "node", "service", "requests"),
-            *("clock", "codec", "types", "ready", "metrics", "parts", "mutants", "consensus_mutants"),
+            *("clock", "codec", "types", "ready", "metrics", "parts", "pieces", "mutants", "consensus_mutants"),
         )
     ),
     *(

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import msgspec
 
+from splitbrain.raft_impl.pieces import pieces_of
 from splitbrain.raft_impl.types import Entry, HardState, Snapshot
 
 FORMAT = 2
@@ -74,8 +75,17 @@ _formats: msgspec.msgpack.Decoder[_Segment | _Snapshot] = msgspec.msgpack.Decode
 
 def encode_record(record: Record) -> bytes:
     """Return the bytes of a record."""
+    if isinstance(record, SavedSnapshot):
+        return _encode_snapshot(record)
     body = _encoder.encode(record)
     return _FRAME.pack(len(body), _checksum(body)) + body
+
+
+def _encode_snapshot(record: SavedSnapshot) -> bytes:
+    """Return the bytes of a record of any size, while other threads run: `join` and `crc32` let them."""
+    head = _encoder.encode(msgspec.structs.replace(record, snapshot=None))[:-1]
+    body = b"".join([head, *pieces_of(record.snapshot)])
+    return b"".join([_FRAME.pack(len(body), _checksum(body)), body])
 
 
 def read_record(name: str, data: memoryview, offset: int) -> tuple[Record, int] | None:

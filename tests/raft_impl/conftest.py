@@ -106,6 +106,9 @@ class Cluster:
         self.replies: dict[int, Reply] = {}
         self.unsynced: set[str] = set()
         self.hold_syncs = False
+        self.background: dict[str, Callable[[], None]] = {}
+        self.busy: set[str] = set()
+        """Nodes in a long turn: they take input, and are not polled."""
         self._request_id = 0
         for name in self.names:
             self.start(name)
@@ -114,7 +117,7 @@ class Cluster:
         self.records_made += 1
         for sink in self.sinks:
             sink(record)
-        if record.kind in ("commit", "become_leader"):
+        if self.trace in self.sinks and record.kind in ("commit", "become_leader"):
             self._check_leader_completeness(record)
 
     def _check_leader_completeness(self, record: TraceRecord) -> None:
@@ -141,6 +144,7 @@ class Cluster:
         rng = random.Random(f"{self.rng.random()}/{name}")
         clock = TraceClock("steps", lambda: self.records_made)
         self.nodes[name] = Node(config, self.files[name], rng, self.record, self.boots[name], clock)
+        self.nodes[name].background = lambda target: self.background.update({name: target})
         return self.nodes[name]
 
     def join(self, name: str) -> Node:
@@ -151,6 +155,7 @@ class Cluster:
 
     def crash(self, name: str, power: bool = False) -> None:
         del self.nodes[name]
+        self.background.pop(name, None)
         self.unsynced.discard(name)
         if power:
             self.files[name].power_loss(self.rng)
@@ -161,7 +166,14 @@ class Cluster:
         self.nodes[name].synced()
         self.poll(name)
 
+    def finish_background(self, name: str) -> None:
+        self.background.pop(name)()
+        self.nodes[name].background_done()
+        self.poll(name)
+
     def poll(self, name: str) -> None:
+        if name in self.busy:
+            return
         while name in self.nodes and (effects := self.nodes[name].poll()) is not None:
             assert self.nodes[name].poll() is None, "a poll says all that there is to do"
             envelopes = [(name, peer, message) for peer, message in effects.messages]

@@ -183,3 +183,23 @@ class TestTransfer:
         cluster.settle()
         assert cluster.leader().config.node != "n1"
         assert not cluster.nodes["n1"].hand_over()
+
+
+def test_a_change_is_not_reported_complete_before_its_last_step_is_committed(make_cluster):
+    """The operator would remove the old voters, which the joint configuration still needs."""
+    cluster = make_cluster(apply_per_tick=1, election_ticks=100)
+    leader = cluster.nodes["n1"]
+    while leader.core.role != "leader":
+        cluster.tick("n1")
+        cluster.settle()
+    for value in range(10):
+        cluster.request("n1", "write", value=value)
+    request = cluster.request("n1", "change_membership", None, value={"n1": "", "n2": ""})
+    while "n3" in leader.core.configurations.latest.members:
+        cluster.settle()
+        cluster.tick("n1")
+    for _ in range(20):
+        cluster.tick("n1")
+    assert request not in cluster.replies
+    cluster.run(3)
+    assert cluster.replies[request].ok

@@ -6,13 +6,17 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from splitbrain.checkers.raft.invariants import check_invariants
 from sweeps import sweep
 
 ACTIONS = {"deliver": 560, "tick": 160, "request": 60, "sync": 200, "crash": 3, "start": 8, "cut": 3, "heal": 4}
 OPERATOR = {"change": 3, "transfer": 2}
 """What an operator does to a cluster whose nodes also take snapshots."""
+
+TURNS = {"busy": 12, "poll": 30, "background": 20, "cut": 2, "heal": 6, "start": 30, "request": 120, "tick": 100}
 
 STEPS = 10_000
 
@@ -39,6 +43,13 @@ def act(cluster, rng, actions=ACTIONS):
         cluster.request(name, "change_membership", None, value=dict.fromkeys(voters, ""))
     elif action == "transfer" and alive:
         cluster.request(name, "transfer", rng.choice([None, *cluster.names]))
+    elif action == "busy":
+        cluster.busy.add(name)
+    elif action == "poll":
+        cluster.busy.discard(name)
+        cluster.poll(name)
+    elif action == "background" and name in cluster.background:
+        cluster.finish_background(name)
     elif action == "cut":
         cluster.isolate(name)
     elif action == "heal":
@@ -98,6 +109,28 @@ def test_figure_3_holds_with_snapshots_transfers_and_changes_of_membership(make_
     cluster.run(40)
     members = [cluster.nodes[name] for name in leader.core.configurations.latest.members]
     assert {node.register.digest for node in members} == {leader.register.digest}
+
+
+@pytest.mark.parametrize("seed", sweep(range(24), 6))
+def test_all_invariants_hold_whatever_happens_between_two_polls(make_cluster, seed, tmp_path):
+    """Messages, requests, ticks and the ends of syncs share long turns. A snapshot may be written meanwhile."""
+    rng = random.Random(seed)
+    choices = {"snapshot_entries": (1, 3, 8), "apply_per_tick": (0, 1, 3), "large_registers": (0, 100)}
+    settings = {name: rng.choice(values) for name, values in choices.items()}
+    cluster = make_cluster(3, seed, check=False, segment_bytes=rng.choice([100, 2000]), **settings)
+    cluster.join("n4")
+    cluster.hold_syncs = True
+    for _ in range(STEPS):
+        act(cluster, rng, ACTIONS | OPERATOR | TURNS)
+    for name in cluster.names:
+        if name in cluster.nodes:
+            cluster.crash(name, power=True)
+        cluster.start(name)
+        records = [record for record in cluster.records if record.node == name]
+        (tmp_path / name).mkdir(exist_ok=True)
+        (tmp_path / name / "trace.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(records))
+    result = check_invariants(tmp_path, cluster.names)
+    assert result.verdict == "valid", f"{result.reason}\n{result.render()}"
 
 
 def violations(make_cluster, mutant, seeds):

@@ -2,7 +2,18 @@
 
 import pytest
 
-from splitbrain.raft_impl.types import AppendEntries, AppendReply, Entry, InstallSnapshot
+from splitbrain.raft_impl import leading
+from splitbrain.raft_impl.codec import encode
+from splitbrain.raft_impl.pieces import pieces_of
+from splitbrain.raft_impl.types import (
+    AppendEntries,
+    AppendReply,
+    Configuration,
+    Entry,
+    InstallSnapshot,
+    Snapshot,
+    State,
+)
 
 SMALL = {"snapshot_entries": 10, "segment_bytes": 300}
 
@@ -153,3 +164,67 @@ def test_a_request_that_reaches_into_the_snapshot_is_accepted_from_its_end_on(ma
     cluster.poll("n2")
     assert (core.log.base_index, core.log.last_index) == (base, last)
     assert cluster.sent[-1][2] == AppendReply(core.term, True, base)
+
+
+def in_mid_transfer(make_cluster):
+    """Return a cluster in which n3 has a part of a snapshot, and hears nothing while ten more are taken."""
+    cluster = laggard(make_cluster, chunk_bytes=40)
+    while cluster.nodes["n3"].core._chunks is None:
+        advance(cluster)
+    cluster.isolate("n3")
+    write(cluster, "n1", 100)
+    return cluster
+
+
+def test_one_snapshot_is_enough_however_many_are_taken_while_it_travels(make_cluster):
+    cluster = in_mid_transfer(make_cluster)
+    cluster.heal()
+    cluster.run(10)
+    assert len(set(states(cluster).values())) == 1
+    assert [record.kind for record in cluster.trace.records].count("snapshot_install") == 1
+    cluster.isolate("n3")
+    write(cluster, "n1", 50)
+    assert cluster.nodes["n1"].core.log.base_index > cluster.nodes["n3"].core.log.last_index
+
+
+@pytest.mark.parametrize("why", ["silent", "too far behind"])
+def test_the_log_is_not_kept_for_ever_for_a_peer(make_cluster, monkeypatch, why):
+    cluster = in_mid_transfer(make_cluster)
+    if why == "silent":
+        cluster.run(600)
+    else:
+        monkeypatch.setattr(leading, "_MAX_BACKLOG_BYTES", 1000)
+    write(cluster, "n1", 50)
+    log = cluster.nodes["n1"].core.log
+    assert log.last_index - log.base_index < 20
+    cluster.heal()
+    cluster.run(10)
+    assert len(set(states(cluster).values())) == 1
+
+
+@pytest.mark.parametrize("count", [0, 1000, 1001, 1007, 1008, 65_535, 65_536])
+def test_the_pieces_of_a_snapshot_make_up_its_encoding(count):
+    state = State(9, {f"k{number}": ([number], 1) for number in range(count)}, {3: (1, None)})
+    snapshot = Snapshot(5, 2, Configuration(("n1",)), state, 77)
+    pieces = list(pieces_of(snapshot))
+    assert b"".join(pieces) == encode(snapshot)
+    assert max(map(len, pieces)) < 20_000
+
+
+def test_a_large_snapshot_is_written_while_commits_go_on_and_then_reaches_a_peer(make_cluster):
+    cluster = make_cluster(**SMALL)
+    for node in cluster.nodes.values():
+        node.register.restore(0, State(0, dict.fromkeys(map(str, range(120_000)), (1, 1))))
+    leader = cluster.elect("n1")
+    cluster.isolate("n3")
+    write(cluster, "n1", 30)
+    assert leader.core.log.base_index == 0
+    assert "snapshot" not in cluster.files["n1"].names()
+    cluster.finish_background("n1")
+    assert leader.core.log.base_index > 0
+    cluster.heal()
+    cluster.run(20)
+    assert len(set(states(cluster).values())) == 1
+    for name in ("n1", "n3"):
+        cluster.crash(name, power=True)
+        assert cluster.start(name).register.read("119999") == (1, 1)

@@ -17,6 +17,7 @@ from splitbrain.raft_impl.types import (
     AppendReply,
     Configuration,
     Entry,
+    InstallSnapshot,
     RequestVote,
     Snapshot,
     State,
@@ -101,14 +102,11 @@ def test_two_votes_in_one_turn_are_both_in_the_trace():
 class Leaders:
     """What leaders of successive terms may send. Each log holds all that was committed before."""
 
-    def __init__(self, draw):
-        self.draw = draw
+    def __init__(self, number):
+        self.number = number
         self.term = 1
         self.log = []
         self.committed = 0
-
-    def number(self, least, most):
-        return self.draw(st.integers(least, most))
 
     def message(self):
         """Let the cluster go on for a while, and return the next message to n3."""
@@ -129,7 +127,7 @@ class Leaders:
 @settings(deadline=None, max_examples=300)
 @given(st.data())
 def test_the_saved_log_is_the_one_in_memory_whatever_arrives_in_one_turn(data):
-    leaders, files = Leaders(data.draw), MemoryFiles()
+    leaders, files = Leaders(lambda least, most: data.draw(st.integers(least, most))), MemoryFiles()
     node = open_node(files)
     for boot in range(2, 2 + data.draw(st.integers(1, 8))):
         for _ in range(data.draw(st.integers(1, 4))):
@@ -142,3 +140,87 @@ def test_the_saved_log_is_the_one_in_memory_whatever_arrives_in_one_turn(data):
             node = open_node(files, boot)
             assert node.core.term == term
             assert entries_of(node) == tuple(entry for entry in before if entry.index > node.core.log.base_index)
+
+
+class Follower:
+    """n3, whose host does its duties in any order, and the entries that it has acknowledged as (index, term)."""
+
+    def __init__(self, rng):
+        self.rng, self.files, self.leaders = rng, MemoryFiles(), Leaders(rng.randint)
+        choices = {"segment_bytes": (60, 400), "snapshot_entries": (1, 4, 0), "apply_per_tick": (0, 1)}
+        settings = {name: rng.choice(values) for name, values in choices.items()}
+        self.config = NodeConfig("n3", VOTERS, large_registers=rng.randint(0, 1), **settings)
+        self.logs, self.acknowledged, self.records = {}, set(), []
+        self.restart()
+
+    def restart(self):
+        if self.rng.random() < 0.7:
+            self.files.power_loss(self.rng)
+        self.node = Node(self.config, self.files, self.rng, self.records.append)
+        self.duties = []
+        self.node.background = lambda target: self.duties.append([target, self.node.background_done])
+        log, wanted = self.node.core.log, {(entry.index, entry.term) for entry in self.leaders.log}
+        assert all(index < log.base_index or log.term_at(index) == term for index, term in self.acknowledged & wanted)
+
+    def receive(self):
+        message = self.leaders.message()
+        self.logs[message.term] = list(self.leaders.log)
+        self.node.receive(f"n{1 + message.term % 2}", message)
+
+    def tick(self):
+        self.node.tick()
+
+    def poll(self):
+        if (effects := self.node.poll()) is None:
+            return
+        for _, message in effects.messages:
+            if isinstance(message, AppendReply) and message.success:
+                self.acknowledged |= {(one.index, one.term) for one in self.logs[message.term][: message.index]}
+        if effects.sync:
+            self.duties.append([self.node.sync_target(), self.node.synced])
+
+    def work(self):
+        if duties := [steps for steps in self.duties if steps]:
+            self.rng.choice(duties).pop(0)()
+
+
+def torment(seed):
+    n3 = Follower(random.Random(seed))
+    for step in n3.rng.choices([n3.receive, n3.tick, n3.poll, n3.work, n3.restart], [12, 4, 6, 8, 1], k=80):
+        step()
+    n3.restart()
+    entries = {(entry.index, entry.term) for log in n3.logs.values() for entry in log}
+    assert {(one.index, one.entry_term) for one in n3.records if one.kind == "save"} <= entries, seed
+
+
+def test_what_was_acknowledged_survives_any_order_of_messages_ticks_syncs_and_crashes():
+    for seed in range(1000):
+        torment(seed)
+
+
+def test_a_tick_between_a_snapshot_and_the_next_poll_applies_nothing_older():
+    node = Node(NodeConfig("n3", VOTERS, apply_per_tick=1, snapshot_entries=1), MemoryFiles(), random.Random(1))
+    node.receive("n1", AppendEntries(1, 0, 0, OLD[:10], 10))
+    settle(node)
+    node.receive("n1", snapshot_of(OLD[17], term=1))
+    node.tick()
+    assert AppendReply(1, True, 18) in settle(node)
+
+
+def test_a_busy_follower_starts_again_after_a_real_leader_sent_it_entries_and_a_snapshot(make_cluster):
+    cluster = make_cluster(snapshot_entries=20)
+    leader = cluster.elect("n1")
+    cluster.busy.add("n3")
+    cluster.cut.add(("n1", "n2"))
+    for value in range(19):
+        cluster.request("n1", "write", value=value)
+    cluster.settle()
+    cluster.heal()
+    leader.receive("n3", AppendReply(1, False, 2, 1, 1))
+    cluster.run(8)
+    assert any(isinstance(message, InstallSnapshot) for _, _, message in cluster.sent)
+    cluster.busy.clear()
+    cluster.run(4)
+    assert cluster.ask("n1", "write", value="next").ok
+    cluster.crash("n3")
+    assert cluster.start("n3").core.log.last_index == leader.core.log.last_index
