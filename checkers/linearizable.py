@@ -7,6 +7,7 @@ was replayed, "invalid" a window or prefix that the reference search has rejecte
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 import msgspec
 
@@ -15,9 +16,10 @@ from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter
 from splitbrain.checkers.engines import ENGINES, KeyDecisions, decide, relevant
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.engines.replay import UNFINISHED, replay
+from splitbrain.checkers.engines.shortcuts import RULES
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columns import LazyOperations
-from splitbrain.checkers.history.operation import Event, HistoryError, Operation
+from splitbrain.checkers.history.operation import Event, HistoryError, Key, Operation
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
@@ -231,13 +233,14 @@ def _proved(
         return _replayed(result, history.at(decision.order), model, meter)
     if decision.answer is Answer.EXHAUSTED:
         return result
-    from splitbrain.checkers.explain import EXACT, explain  # here, since a valid history does without
+    from splitbrain.checkers.explain import EXACT, PREFIX_SEARCHED, as_named  # a valid history does without
 
-    part = history if len(places) == len(history) else history.part(places)
-    core = [bisect_left(places, place) for place in decision.core]
-    blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
-    local = msgspec.structs.replace(decision, core=core, blocked=blocked)
-    violation = explain(part, result.key, model, local, meter, span)
+    named = partial(as_named, history, result.relevant, result.key, model, decision, meter, span)
+    explained = partial(_explained, history, places, result.key, model, decision, meter, span)
+    # To explain a history takes a few passes over it, as deciding did.
+    is_late = meter.seconds_left is not None and meter.seconds_left < meter.seconds
+    is_long = len(history) > PREFIX_SEARCHED
+    violation = named() or explained() if is_long and (is_late or decision.engine == RULES) else explained() or named()
     if violation is None and decision.engine not in EXACT and engine == "auto" and meter.read_clock():
         return _proved(history, decide(history, model, "search", meter), model, "search", meter, steps, span)
     if violation is None:
@@ -248,6 +251,20 @@ def _proved(
         reason = f"the {decision.engine} found a contradiction{lost}"
         return replace(result, reason=reason)
     return replace(result, verdict=Verdict.INVALID, reason=_refuted(violation), violation=violation)
+
+
+def _explained(
+    history: History, places: Sequence[int], key: Key, model: Model, decision: Decision, meter: Meter, span: TimeSpan
+) -> Violation | None:
+    """Return the violation among the operations at these places, or None if there is no time to confirm one."""
+    from splitbrain.checkers.explain import explain
+
+    if meter.seconds_left == 0:
+        return None
+    part = history if len(places) == len(history) else history.part(places)
+    core = [bisect_left(places, place) for place in decision.core]
+    blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
+    return explain(part, key, model, msgspec.structs.replace(decision, core=core, blocked=blocked), meter, span)
 
 
 def _refuted(violation: Violation, keys: str = "") -> str:

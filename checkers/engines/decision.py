@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from splitbrain.checkers.models import State
+from splitbrain.checkers.models import Model, State
 
 
 class Answer(Enum):
@@ -22,7 +22,7 @@ class Decision(msgspec.Struct, frozen=True):
     `order` is a linearization, without the operations that did not happen. `core` are operations that contradict each
     other, and `sentence` says how. `blocked` is an operation such that the history up to its return has no
     linearization, or -1; `states` are all states that were possible just before. `why` says why this engine decided,
-    `progress` how far an exhausted search got.
+    `progress` how far an exhausted search got. `judge` is the model that rejects the core, if a rule has named it.
     """
 
     answer: Answer
@@ -34,3 +34,4 @@ class Decision(msgspec.Struct, frozen=True):
     blocked: int = -1
     states: tuple[State, ...] = ()
     progress: str = ""
+    judge: Model | None = None

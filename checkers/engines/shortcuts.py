@@ -41,7 +41,15 @@ def by_rules(history: History, model: Model) -> Decision | None:
         return None
     core = [history.place_of(one) for one in found.core]
     blocked = history.place_of(found.blocked)
-    return Decision(Answer.REFUTED, RULES, CONTRADICTED, core=core, sentence=found.sentence, blocked=blocked)
+    return Decision(
+        Answer.REFUTED,
+        RULES,
+        CONTRADICTED,
+        core=core,
+        sentence=found.sentence,
+        blocked=blocked,
+        judge=found.judge(model),
+    )
 
 
 def by_parts(history: History, model: Model, decide: Decide, meter: Meter) -> Decision | None:

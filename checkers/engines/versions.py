@@ -37,7 +37,7 @@ def decide(operations: Sequence[Operation], model: Model, loops: Loops) -> Decis
     pair = contradiction(operations)
     if pair is not None and _is_confirmed([pair.first, pair.second], model):
         core = [place_of[pair.first.call_rank], place_of[pair.second.call_rank]]
-        return Decision(Answer.REFUTED, NAME, core=core, sentence=pair.sentence, blocked=core[1])
+        return Decision(Answer.REFUTED, NAME, core=core, sentence=pair.sentence, blocked=core[1], judge=model.with_gaps)
     order = sorted_by_version(operations)
     if order is None or replay(order, operations, model) is not None:
         return None

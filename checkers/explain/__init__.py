@@ -4,31 +4,33 @@ that is contradictory by itself.
 If the rules of the model name a few operations that contradict each other, these are the window. Otherwise, operations
 are deleted from the history, or from a projection of it (`checkers.explain.windows`). The engines look for a window
 within a share of the time that is left. It counts only once the reference search has rejected it, in the rest of the
-time.
+time. In a long history, or without time for that, what an engine has named is confirmed as it is.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from pathlib import PurePath
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.engines.cuts import latest_start
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.engines.reference import search
 from splitbrain.checkers.engines.register import SENTENCES, reason_of
 from splitbrain.checkers.engines.shortcuts import PARTS, RULES
 from splitbrain.checkers.engines.versions import contradiction, impossible
+from splitbrain.checkers.explain.counter_windows import summed_up
 from splitbrain.checkers.explain.possible_states import states_when_returned
 from splitbrain.checkers.explain.windows import FailingWindow, Refuter, reduced, reduced_freely
-from splitbrain.checkers.history import History
+from splitbrain.checkers.history import History, as_of
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.times import UNKNOWN_SPAN, TimeSpan
 from splitbrain.checkers.history.wording import one_line, shown_key
 from splitbrain.checkers.loops.register_kernel import NEVER_WRITTEN
 from splitbrain.checkers.models import Model, State, cas_argument
+from splitbrain.checkers.models.guard import BuiltInStep
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.result import Violation
 
@@ -39,6 +41,7 @@ READABLE_WHOLE = 1000  # operations above which a history is first cut at a blin
 TESTS = 15  # of that length; most take far less
 MOST_GROUNDS = 6  # updates that are traced back from a cas
 MOST_OPEN = 64  # returns after an anomaly in which to look for the first that proves it
+CORE_STEPS, CORE_S, SMALL_CORE = 5_000, 0.25, 100  # what confirming a core may take when the budget is spent
 EXACT = ("search", "compiled search", "walk")  # these stop at the first return that leaves no configuration
 
 
@@ -57,6 +60,8 @@ def explain(
         or _by_rule(history, blocked, decision, refuted)
         or _by_deletion(history, blocked, decision, refuted)
     )
+    window, why = _shortened(found.window, found.why, model, meter)
+    found = Found(found.known_at, window, why)
     confirmed = search(found.window.operations, found.window.judge, meter.part(steps=meter.budget.steps)).answer
     if confirmed is Answer.LINEARIZED and len(found.window.operations) < len(history):
         found = Found(_returned(history)[-1], FailingWindow(history.operations, model), "")
@@ -69,7 +74,7 @@ def explain(
     states: tuple[State, ...] = ()
     is_known_then = one.return_rank == history.operations[found.known_at].return_rank
     if decision.engine != "versions" and is_known_then and len(history) <= PREFIX_SEARCHED:
-        states = states_when_returned(shown, one, model, meter)
+        states = states_when_returned(_without_failures(shown, history), one, model, meter)
     return Violation(
         key=key,
         blocked=one,
@@ -81,6 +86,55 @@ def explain(
         shortest=found.window.shortest,
         span=span,
     )
+
+
+def as_named(
+    history: History,
+    relevant: Sequence[Operation],
+    key: Key,
+    model: Model,
+    decision: Decision,
+    meter: Meter,
+    span: TimeSpan,
+) -> Violation | None:
+    """Return the core of a decision as a violation if the reference search rejects it, even if the budget is spent."""
+    if not decision.core or decision.blocked < 0:
+        return None
+    blocked = history.operations[decision.blocked]
+    core = [history.operations[place] for place in sorted(decision.core)]
+    if decision.engine == RULES and isinstance(model.step, BuiltInStep):
+        core = list(as_of(core, blocked.return_rank))
+    is_quick = isinstance(model.step, BuiltInStep) and len(core) <= SMALL_CORE
+    seconds = None if is_quick or meter.seconds_left is None else max(meter.seconds_left, CORE_S)
+    allowance = Meter(
+        Budget(seconds=seconds, steps=CORE_STEPS + STEPS_A_TEST_MORE * len(core), bytes=meter.budget.bytes), meter.clock
+    )
+    window, why = _shortened(FailingWindow(core, decision.judge or model), decision.sentence, model, allowance)
+    if search(window.operations, window.judge, allowance).answer is not Answer.REFUTED:
+        return None
+    return Violation(
+        key=key,
+        blocked=blocked,
+        states=(),
+        prefix=as_of(relevant, _blocked(window).return_rank),
+        window=tuple(window.operations),
+        judge=window.judge,
+        sentence=_sentence(blocked, key, why, history.source),
+        shortest=len(window.operations) == 1,
+        span=span,
+    )
+
+
+def _shortened(window: FailingWindow, why: str, model: Model, meter: Meter) -> tuple[FailingWindow, str]:
+    if model.name == "counter" and isinstance(model.step, BuiltInStep) and isinstance(model.initial, int):
+        return summed_up(window, why, model.initial, meter)
+    return window, why
+
+
+def _without_failures(prefix: History, history: History) -> History:
+    """Return the prefix without the open operations that failed later, and so cannot have changed anything."""
+    pairs = enumerate(zip(prefix, history, strict=False))
+    return prefix.part([place for place, (then, later) in pairs if then.returned or later.status != "fail"])
 
 
 def _blocked(window: FailingWindow) -> Operation:
@@ -128,12 +182,14 @@ def _by_rule(history: History, blocked: int, decision: Decision, refuted: Refute
     model = refuted.model
     shown = history.prefix(blocked)
     if decision.engine == "versions" and model.with_gaps is not None:
+        if not decision.core or not _nothing_before(history, blocked, decision, refuted):
+            return None
         window = reduced_freely(shown.part(sorted(decision.core)), refuted.under(model.with_gaps))
         return Found(blocked, window, _by_versions(window, model))
     anomaly = model.find_anomaly and model.find_anomaly(shown.operations)
     if not anomaly:
         return None
-    known_at, anomaly = _as_known(history, blocked, anomaly, model)
+    known_at, anomaly = _as_known(history, blocked, anomaly, model, refuted.effort)
     core, within = History(anomaly.core, history.source), refuted.under(anomaly.judge(model))
     # Looked for as of then: an update that returned later would pass for the operation that cannot be placed.
     grounded = _grounded(anomaly, history.prefix(known_at), refuted) if anomaly.relaxed else None
@@ -181,7 +237,7 @@ def _producer(cas: Operation, shown: History, known: Container[int]) -> Operatio
     return found[-1] if found else None
 
 
-def _as_known(history: History, blocked: int, anomaly: Anomaly, model: Model) -> tuple[int, Anomaly]:
+def _as_known(history: History, blocked: int, anomaly: Anomaly, model: Model, meter: Meter) -> tuple[int, Anomaly]:
     """Return the first return at which the anomaly was known, and the anomaly as it was known then.
 
     An update that was open when the last operation of the anomaly returned may be known to have failed only later.
@@ -193,6 +249,8 @@ def _as_known(history: History, blocked: int, anomaly: Anomaly, model: Model) ->
         known = model.find_anomaly(history.prefix(place).operations)
         if known:
             return place, known
+        if not meter.read_clock():
+            break
     return blocked, anomaly
 
 

@@ -21,6 +21,7 @@ from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.result import Result, Verdict, Violation
 
 AUTO = "auto"
+MOST_FOR_A_HINT = 10_000  # operations that are checked again only to suggest another model
 WITH_VERSIONS = ("versioned-register", "revision-register", "fenced-lock")
 NIL_READ = "a read of nil counts as a read of that value, unlike in Knossos; --nil-read unknown lets it fit any"
 OLDER_DATA = "if there was data before the history began, use --init unknown, or give its values with --init"
@@ -140,8 +141,9 @@ class ModelCheck:
             yield NIL_READ
         if name in MAY_BE_UNKNOWN and self.initial.is_default and _comes_first(violation):
             yield OLDER_DATA
-        if name == "queue" and self.model == AUTO:
-            unordered = replace(self, meter=self.meter.part(share=0.5))._of(history, "unordered-queue").result.verdict
+        if name == "queue" and self.model == AUTO and (of_jepsen or len(history) <= MOST_FOR_A_HINT):
+            allowance = self.meter.part(steps=None if of_jepsen else 10 * MOST_FOR_A_HINT, share=0.5)
+            unordered = replace(self, meter=allowance, engine="auto")._of(history, "unordered-queue").result.verdict
             if of_jepsen and unordered is not Verdict.INVALID:  # Jepsen's own checkers of queues ask for no order
                 verdicts = f"invalid as a queue, but {unordered} as an unordered-queue"
                 raise ModelError(f"{history.source}: {verdicts}, and both fit; name one with --model")

@@ -134,13 +134,7 @@ class History:
 
     def prefix(self, last: int) -> "History":
         """Return what was known when the operation at place `last` returned. Open operations are unfinished."""
-        cut = self.operations[last].return_rank
-        begun = bisect_left(self.operations, cut, key=_call_rank)
-        operations: Sequence[Operation]
-        if isinstance(self.operations, LazyOperations):
-            operations = self.operations.until(begun, cut).cached()
-        else:
-            operations = [one if one.return_rank <= cut else _unfinished(one) for one in self.operations[:begun]]
+        operations = as_of(self.operations, self.operations[last].return_rank)
         return History(operations, self.source, self.columns.prefix(operations, ~last))
 
     def place_of(self, operation: Operation) -> int:
@@ -152,6 +146,14 @@ class History:
         if operation.line:
             return f"{self.source}:{operation.line}"
         return f"{self.source}: operation {operation.call_index}"
+
+
+def as_of(operations: Sequence[Operation], rank: int) -> Sequence[Operation]:
+    """Return the operations that had been called by then, those that returned later as unfinished."""
+    begun = bisect_left(operations, rank, key=_call_rank)
+    if isinstance(operations, LazyOperations):
+        return operations.until(begun, rank).cached()
+    return [one if one.return_rank <= rank else _unfinished(one) for one in operations[:begun]]
 
 
 def _unfinished(operation: Operation) -> Operation:

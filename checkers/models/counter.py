@@ -73,7 +73,7 @@ def out_of_bounds(initial: int) -> FindAnomaly:
     def found(operations: Sequence[Operation]) -> Anomaly | None:
         adds = [one for one in operations if one.f == "add" and one.status != "fail" and type(one.value) is int]
         called, returned = _Sums(adds, lambda one: one.call_rank), _Sums(adds, lambda one: one.return_rank)
-        reporting = [one for one in operations if one.returned and _reports_total(one)]
+        reporting = [one for one in operations if one.returned and reports_total(one)]
         for one in sorted(reporting, key=lambda one: one.return_rank):
             more, less = called.before(one.return_rank)
             definite_more, definite_less = returned.before(one.call_rank)
@@ -89,7 +89,7 @@ def out_of_bounds(initial: int) -> FindAnomaly:
     return found
 
 
-def _reports_total(one: Operation) -> bool:
+def reports_total(one: Operation) -> bool:
     """Return whether the operation reported the total."""
     return one.status == "ok" and (one.f == "read" or (one.result is not None and not one.echoed))
 

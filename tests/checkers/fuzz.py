@@ -40,6 +40,7 @@ from splitbrain.checkers.engines import KeyDecisions, decide
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.engines.register import columns_of, solve
 from splitbrain.checkers.engines.replay import replay
+from splitbrain.checkers.history import as_of
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import compiled, interpreted
 
@@ -167,13 +168,17 @@ def checked_wrongly(history: History, model: Model) -> str:
     result = check(history, model)
     if not any(operation.returned and model.is_relevant(operation) for operation in history):
         return ""
-    parts = [list(part) for part in history.by_key()] if model.per_key else [history.operations]
+    parts = [list(part) for part in history.by_key()] if model.splits_keys else [history.operations]
     linearizable = all(is_linearizable(part, PLAIN.get(model.name, model)) for part in parts)
     if result.verdict is not (Verdict.VALID if linearizable else Verdict.INVALID):
         return f"check says {result.verdict}, {result.reason}"
     violation = result.violation
-    shown = violation is None or not is_linearizable(violation.window, violation.judge)
-    return "" if shown else "the window is linearizable"
+    if violation is None:
+        return ""
+    if is_linearizable(violation.window, violation.judge):
+        return "the window is linearizable"
+    before = [one for one in as_of(violation.prefix, violation.blocked.return_rank - 1) if model.is_relevant(one)]
+    return "" if is_linearizable(before, PLAIN.get(model.name, model)) else f"{violation.blocked} is not the first"
 
 
 def wrong(decision: Decision, history: History, operations: list[Operation], model: Model, linearizable: bool) -> str:
