@@ -16,7 +16,7 @@ from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model
 from splitbrain.checkers.models.counter import reports_total
 
-SHORT = 8  # operations of a window that is shown as it is
+SHORT = 10  # operations of a window that is shown as it is
 TOTALS_TRIED = (1, 2, 4, 8, 16, 32, 64)
 MOST_KEPT, STEPS_A_TEST = 100, 5_000
 
@@ -58,7 +58,11 @@ def summed_up(window: FailingWindow, why: str, initial: int, meter: Meter) -> tu
     judge, hidden = _judge(kept, adds, initial), len(adds) - sum(one.f == "add" for one in kept)
     if not why:
         although = f", although {did(before[0])}" if len(before) == 1 else ", which no order of the operations allows"
-        why = f"{although}; the {hidden} additions that are not shown make it {judge.initial!r}" if hidden else although
+        why = (
+            f"{although}; with only the {hidden} additions that are not shown, the total is {judge.initial!r}"
+            if hidden
+            else although
+        )
     elif hidden:
         why += f"; {hidden} of these additions are not shown"
     return FailingWindow(kept, judge), why

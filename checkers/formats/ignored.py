@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from splitbrain.checkers.formats.fields import QUERIES, RESULT, Fields, is_called
+from splitbrain.checkers.formats.fields import OUTCOMES, QUERIES, RESULT, Fields, is_called
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.wording import UPDATES, listed, one_line, shown
 
@@ -31,7 +31,7 @@ def _notes(fields: Fields) -> Iterator[str]:
 def require_values(fields: Fields, history: History) -> None:
     """Raise HistoryError if no update has an argument, or no query a result, and an ignored field may hold them."""
     for name, (_, _, event) in fields.ignored.items():
-        if is_called(name, HARMLESS):
+        if is_called(name, HARMLESS) and (event.f, name) != ("generate", "id"):
             continue
         if "value" not in fields.given and event.f in UPDATES and all(one.value is None for one in history):
             raise HistoryError(_question(fields, name, "value", "no operation has an argument"))
@@ -57,6 +57,8 @@ def doubt(fields: Fields, history: History) -> str:
     for name, (_, value, _) in fields.ignored.items():
         if "result" not in fields.given and type(value) is bool and is_called(name, SUCCESS):
             return _question(fields, name, "result", "not linearizable if every `ok` took effect")
+        if "result" not in fields.given and is_called(name, RESULT) and str(value).lstrip(":").lower() not in OUTCOMES:
+            return _question(fields, name, "result", "not linearizable by its values")
         if "key" not in fields.given and history.columns.keys == [None] and is_called(name, KEY):
             return _question(fields, name, "key", "not linearizable as one object")
     return ""

@@ -30,9 +30,11 @@ RESULTS = {
     ("counter", "add"): (NUMBER, NULL),
     ("set", "read"): (LIST, NULL),
     ("set", "contains"): (NUMBER,),
+    ("lock", "acquire"): (NUMBER, NULL, TEXT),
     ("bank", "read"): (MAP, LIST),
 }
 """The results that do not depend on what was written, by model and operation."""
+DATATYPES = {"remove": "set", "add": "counter", "transfer": "bank", "txn": "multi-register", "acquire": "lock"}
 ADVICE = "convert it where it is recorded, and record errors as fail or info"
 
 
@@ -41,6 +43,11 @@ def type_of(value: object) -> str:
     if isinstance(getattr(value, "value", None), Number):  # a decimal or a ratio of EDN
         return NUMBER
     return next((name for kinds, name in TYPES if isinstance(value, kinds)), TEXT)
+
+
+def _datatype(model: Model) -> str:
+    """Return what a built-in model is, even if a user has given it another name."""
+    return next((name for f, name in DATATYPES.items() if f in model.operations), model.name)
 
 
 def mistyped(window: Iterable[Operation], history: History, model: Model) -> str:
@@ -52,10 +59,10 @@ def mistyped(window: Iterable[Operation], history: History, model: Model) -> str
 
 
 def _unexpected(one: Operation, model: Model) -> str:
-    allowed = RESULTS.get((model.name, one.f))
-    if one.status != "ok" or allowed is None or type_of(one.result) in allowed:
+    allowed = RESULTS.get((_datatype(model), one.f))
+    if one.status != "ok" or allowed is None or one.echoed or type_of(one.result) in allowed:
         return ""
-    expected = "true or false" if one.f == "contains" else allowed[0]
+    expected = "true or false" if one.f in ("contains", "acquire") else allowed[0]
     return f"that is {type_of(one.result)}, where model {model.name} has {expected}"
 
 
@@ -93,24 +100,24 @@ def _initial(model: Model) -> Iterable[object]:
         return () if state == "" else (state,)
     if "cas" in model.operations:  # a value and its version
         return [*state][:1]
-    if model.name == "multi-register":
+    if _datatype(model) == "multi-register":
         return dict(state).values()
-    return state if model.name in ("set", "queue", "stack") else ()
+    return state if _datatype(model) in ("set", "queue", "stack") else ()
 
 
 def _seen(one: Operation, model: Model) -> Iterable[object]:
     """Return the values that an operation found, which others must have put there."""
     if one.status != "ok":
         return () if one.actual is UNSET else (one.actual,)
-    if model.name == "multi-register":
+    if _datatype(model) == "multi-register":
         return [step.value for step in steps(one) if not step.writes and step.value is not UNSET]
-    if one.f not in ("read", "get", "dequeue", "pop") or model.name in ("counter", "bank"):
+    if one.f not in ("read", "get", "dequeue", "pop") or _datatype(model) in ("counter", "bank"):
         return ()
-    return sorted(elements(one.result), key=repr) if model.name == "set" else (one.result,)
+    return sorted(elements(one.result), key=repr) if _datatype(model) == "set" else (one.result,)
 
 
 def _written(one: Operation, model: Model) -> Iterator[object]:
-    if model.name == "multi-register":
+    if _datatype(model) == "multi-register":
         yield from (step.value for step in (steps(one) if one.status != "fail" else ()) if step.writes)
     elif one.f == "cas":
         yield one.value[1]

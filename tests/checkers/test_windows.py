@@ -21,14 +21,14 @@ ENGINES = ("auto", "search", "reference")
 
 
 @cache
-def violations() -> list[tuple[Violation, Model]]:
+def violations() -> list[tuple[Violation, Model, History]]:
     """Those of random histories of every model."""
     found = []
     for seed in SEEDS:
         history, model = made(Random(seed), seed, 9)
         violation = check(history, model, engine=ENGINES[seed % 3]).violation
         if violation is not None:
-            found.append((violation, model))
+            found.append((violation, model, history))
     return found
 
 
@@ -51,7 +51,7 @@ def smaller(window: Sequence[Operation], judge: Model, blocked: Operation) -> It
 
 def test_no_deletion_that_is_allowed_makes_a_shortest_window_smaller() -> None:
     tried = 0
-    for violation, _ in violations():
+    for violation, *_ in violations():
         assert violation.shortest
         assert not is_linearizable(violation.window, violation.judge)
         for part in smaller(violation.window, violation.judge, violation.blocked):
@@ -83,10 +83,11 @@ def test_a_window_is_called_shortest_only_if_that_was_established() -> None:
     assert given_up.table().startswith("a failing window: ")
 
 
-def possible(violation: Violation, model: Model) -> set[object]:
+def possible(violation: Violation, model: Model, history: History) -> set[object]:
     """Every state that some order of the prefix leads to, with all that returned before, without the blocked one."""
     blocked = violation.blocked
     others = [one for one in violation.prefix if model.is_relevant(one) and one.call_rank != blocked.call_rank]
+    others = [one for one in others if one.returned or history.operations[history.place_of(one)].status != "fail"]
     required = {n for n, one in enumerate(others) if one.return_rank < blocked.return_rank}
     before = [{m for m, other in enumerate(others) if other.return_rank < one.call_rank} for one in others]
     waiting = [(frozenset[int](), model.initial)]
@@ -106,16 +107,18 @@ def possible(violation: Violation, model: Model) -> set[object]:
 
 def test_the_states_named_are_those_possible_when_the_operation_returned() -> None:
     named = 0
-    for violation, model in violations():
+    for violation, model, history in violations():
         if violation.states:
             named += 1
-            assert {exact_key(state) for state in violation.states} == possible(violation, model), violation.render()
+            assert {exact_key(state) for state in violation.states} == possible(violation, model, history), (
+                violation.render()
+            )
     assert named > 300
 
 
 def test_a_sentence_names_no_operation_that_is_not_in_the_window() -> None:
     named = 0
-    for violation, _ in violations():
+    for violation, *_ in violations():
         window = [did(one) for one in violation.window]
         assert violation.blocked.call_rank in [one.call_rank for one in violation.window]
         assert violation.sentence.startswith(did(violation.blocked))
@@ -316,7 +319,8 @@ def test_a_null_that_is_an_argument_is_printed(f: str) -> None:
 
 def test_of_a_very_long_window_the_middle_is_left_out() -> None:
     adds = [op("add", 1, None, 2 * n, 2 * n + 1) for n in range(300)]
-    violation = check([*adds, op("read", None, 5, 700, 701)], "counter").violation
+    own = Model("own", 0, lambda total, one: total + 1 if one.f == "add" else total if one.result == total else ILLEGAL)
+    violation = check([*adds, op("read", None, 5, 700, 701)], own).violation
     assert violation is not None
     _, *rows, _ = violation.table().splitlines()
     assert len(violation.window) == 301
