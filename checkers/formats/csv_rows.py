@@ -63,6 +63,7 @@ def _rows(lines: Iterator[bytes], fields: Fields, limits: FileLimits) -> Iterato
 
 def _value(cell: str) -> object:
     try:
-        return msgspec.json.decode(cell)
+        value = msgspec.json.decode(cell)
     except (msgspec.DecodeError, RecursionError):
         return WORDS.get(cell.lower(), cell)
+    return int(value) if type(value) is float and cell.endswith(".0") else value  # as pandas writes columns with gaps

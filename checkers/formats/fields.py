@@ -87,7 +87,7 @@ class Fields:
         if record and process is None and (f is None if self.are_operations else _is_remark(f, kind)):
             self.remarks, self.first_remark = self.remarks + 1, self.first_remark or line
             return []
-        for role in ("f", "start") if self.are_operations else ("type", "process", "f"):
+        for role in ("f", "start") if self.are_operations else ("process", "f") if kind else ("f", "type"):
             if found.get(role) is None:
                 raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {FORMS}")
         if type(process) in (list, dict) or type(f) is not str:
@@ -96,7 +96,7 @@ class Fields:
                 f"{self.source}:{line}: not an event: process {shown(process)}, f {shown(f)}; {expected}"
             )
         if self.are_operations:
-            events = self._operation(found, f"of line {line}" if process is None else process, f, line)
+            events = self._operation(found, f"of line {line}" if process is None else process, f.lower(), line)
         else:
             events = [_event(found, kind, process, f)]
         if len(found) < len(record) or self.given:

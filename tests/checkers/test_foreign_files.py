@@ -172,6 +172,7 @@ def test_more_tables(expect: Expect) -> None:
     expect('f,input,output,call,return\nwrite,1,,0,1\ncas,"[2,3]",False,2,3\nread,,1,4,5\n', 0)
     expect("type,process,f,value\ninvoke,0,write,1\nok,0,write,1\ninvoke,0,read,\nok,0,read,2\n", 1)
     expect("f,value,start,end\ncas,[2,3],0,1\n", 254, "h:2: 5 cells under a header of 4")
+    expect("process,f,value,start,end\n0.0,ADD,1.0,0,1\n1.0,Read,1.0,2,3\n", 0, "counter")
     expect("f,value,start,took\nwrite,1,0,1\n", 254, "--field end=NAME")
 
 
