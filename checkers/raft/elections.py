@@ -49,6 +49,8 @@ class Elections:
     def become_leader(self, node: NodeState, record: Record) -> None:
         """Check an election: the only one in its term, won by a majority, by a node with all committed entries."""
         term = record.term
+        if record.config is not None:
+            node.config, node.outgoing = record.config, record.outgoing
         leader = Leader(
             node, term, record.index, node.last_term, record.place, record.time_ns, node.config, node.outgoing
         )

@@ -19,6 +19,7 @@ class Execution:
         self._elections = elections
         self._replication = replication
         self._applied = FirstRecords()  # hash and state hash
+        self._hashes_only, self._terms_only = FirstRecords(), FirstRecords()  # of records that say less
         self._refused: dict[tuple[int, int], int] = {}
         self._commit_times: list[int] = []
         self._commits: list[Record] = []
@@ -36,13 +37,16 @@ class Execution:
 
     def _compare_state(self, node: NodeState, record: Record) -> None:
         """Check that all nodes have applied the same entries up to this one, and are in the same state after it."""
-        if record.hash is None or record.state_hash is None:
-            return
-        other = self._applied.other(record.index, record.hash, record.state_hash, record.place)
+        if record.hash is None:
+            table, entry = self._terms_only, record.entry_term or 0
+        else:
+            table, entry = self._hashes_only if record.state_hash is None else self._applied, record.hash
+        state = record.state_hash if table is self._applied else 0
+        other = table.other(record.index, entry, state or 0, record.place)
         if other is None:
             return
-        other_hash, _, place = other
-        found = Finding.OTHER_ENTRY_APPLIED if other_hash != record.hash else Finding.OTHER_STATE
+        other_entry, _, place = other
+        found = Finding.OTHER_ENTRY_APPLIED if other_entry != entry else Finding.OTHER_STATE
         self._cluster.report(found, (place, record.place), node=node.name, entry=record.index)
 
     def snapshot(self, node: NodeState, record: Record) -> None:
@@ -74,7 +78,7 @@ class Execution:
     def reply(self, node: NodeState, record: Record) -> None:
         """Check that commands, the last of them in this entry, were applied before their clients got a reply."""
         index, applied = record.index, self._applied.at(record.index)[0]
-        if index > record.applied:
+        if index > node.applied:
             places = (self._replication.place(index), record.place)
             self._cluster.report(Finding.REPLIED_BEFORE_APPLYING, places, node=node.name, entry=index)
         elif applied and applied != self._replication.hash_of(index, record.entry_term or 0):
@@ -96,7 +100,7 @@ class Execution:
         places = (self._elections.won(record.term), record.place)
         if node.reads == "local":
             return  # stale on purpose
-        if node.reads == "quorum" and (record.round is None or record.round <= record.asked_round):
+        if node.reads == "quorum" and record.asked_round is not None and (record.round or 0) <= record.asked_round:
             self._cluster.report(Finding.READ_UNCONFIRMED, places, node=node.name)
         elif node.reads == "quorum" and not _is_answered_by_majority(node, record):
             self._cluster.report(Finding.READ_CONFIRMED_BY_FEW, places, node=node.name, names=record.answered_by)
@@ -104,8 +108,8 @@ class Execution:
             self._cluster.report(Finding.READ_TOO_EARLY, places, node=node.name, term=record.term)
         if self._cluster.has_clock and record.asked_ns is not None:
             before = bisect_left(self._commit_times, record.asked_ns)
-            if before and (commit := self._commits[before - 1]).index > record.applied:
-                facts = {"node": node.name, "applied": record.applied, "entry": commit.index}
+            if before and (commit := self._commits[before - 1]).index > node.applied:
+                facts = {"node": node.name, "applied": node.applied, "entry": commit.index}
                 self._cluster.report(Finding.READ_BEFORE_APPLYING, (commit.place, record.place), **facts)
 
     def committed(self, record: Record) -> None:

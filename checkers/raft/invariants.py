@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.raft.cluster import ClusterState
+from splitbrain.checkers.raft.coverage import Coverage
 from splitbrain.checkers.raft.findings import Finding, Property
 from splitbrain.checkers.raft.rules import Rules
 from splitbrain.checkers.raft.trace import TraceError, Traces
@@ -59,10 +60,11 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
     files = {node: directory / node / TRACE for node in nodes}
     absent = [node for node, file in files.items() if file.is_symlink() or not file.is_file()]
     traces = Traces({node: file for node, file in files.items() if node not in absent})
-    found: dict[Property, tuple[Finding, Sequence[int], dict[str, object]]] = {}
+    found: dict[Finding, tuple[Sequence[int], dict[str, object]]] = {}
+    coverage = Coverage(nodes)
 
     def report(finding: Finding, places: Sequence[int], **facts: object) -> None:
-        found.setdefault(finding.property, (finding, places, facts))
+        found.setdefault(finding, (places, facts))
 
     problem = f"the trace of {' and of '.join(absent)} is missing" if absent else None
     records, note = 0, ""
@@ -72,16 +74,21 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
         rules = Rules(ClusterState(traces.nodes, absent, traces.ends_at if clock else None, report))
         for batch in batches:
             records += len(batch)
+            coverage.observe(batch)
             rules.observe(batch)
         rules.finish()
+        problem = problem or "; ".join(coverage.gaps()) or None
     except TraceError as error:
         problem = str(error)
     except OverflowError:
-        problem = "a trace holds a number that is too large"
-    violations = tuple(
-        InvariantViolation(finding.property, finding.rule(facts), finding.sentence(facts), _events(traces, places))
-        for finding, places, facts in found.values()
-    )
+        problem = "a trace holds a number that is too large: hashes must fit a signed integer of 64 bits"
+    note = "\n".join(filter(None, [note, *coverage.notes()]))
+    firsts: dict[Property, InvariantViolation] = {}
+    for finding, (places, facts) in found.items():
+        if finding.property not in firsts and finding not in coverage.unfounded():
+            words = finding.rule(facts), finding.sentence(facts)
+            firsts[finding.property] = InvariantViolation(finding.property, *words, _events(traces, places))
+    violations = tuple(firsts.values())
     if violations:
         reason = f"Raft's invariants do not hold. {violations[0]}."
         return InvariantResult(Verdict.INVALID, reason, violations, records, note)

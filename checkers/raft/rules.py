@@ -47,7 +47,7 @@ class Rules:
         nodes, handlers, count = self._cluster.nodes, self._handlers, len(self._cluster.nodes)
         for record in batch:
             node = nodes[record.place % count]
-            if record.seq != node.seq + 1 or record.boot != node.boot:
+            if record.seq not in (node.seq + 1, 0) or record.boot != node.boot or record.kind == "boot":
                 node = self._boot(node, record)
             node.seq = record.seq
             if record.commit != node.commit or record.term != node.term or record.vote != node.vote:
@@ -85,7 +85,7 @@ class Rules:
             node = self._cluster.replace(node, record.node)
         node.member = record.node
         self._check_memory(node, record)
-        node.boot, node.place, node.has_clock = record.boot, record.place, record.clock is not None
+        node.boot, node.place = record.boot, record.place
         node.term, node.vote, node.commit = record.term, record.vote, record.commit
         node.applied = node.snapshot = record.first - 1
         node.last, node.last_term, node.saved = record.index, record.entry_term, record.index
@@ -113,16 +113,15 @@ class Rules:
 
     def _advance(self, node: NodeState, record: Record) -> None:
         """Check a new term, vote or commit index."""
-        if node.has_clock:
-            report, places, name = self._cluster.report, (node.place, record.place), node.name
-            if record.term < node.term:
-                report(Finding.TERM_WENT_BACK, places, node=name, before=node.term, term=record.term)
-            elif record.term == node.term and record.vote != node.vote is not None:
-                report(Finding.VOTE_FORGOTTEN, places, node=name, term=node.term, candidate=node.vote)
-            if record.commit < node.commit:
-                report(Finding.COMMIT_WENT_BACK, places, node=name, before=node.commit, committed=record.commit)
-            if record.commit > record.last:
-                report(Finding.COMMITTED_BEYOND_LOG, places, node=name, committed=record.commit, last=record.last)
+        report, places, name = self._cluster.report, (node.place, record.place), node.name
+        if record.term < node.term:
+            report(Finding.TERM_WENT_BACK, places, node=name, before=node.term, term=record.term)
+        elif record.term == node.term and record.vote != node.vote is not None:
+            report(Finding.VOTE_FORGOTTEN, places, node=name, term=node.term, candidate=node.vote)
+        if record.commit < node.commit:
+            report(Finding.COMMIT_WENT_BACK, places, node=name, before=node.commit, committed=record.commit)
+        if record.commit > record.last:
+            report(Finding.COMMITTED_BEYOND_LOG, places, node=name, committed=record.commit, last=record.last)
         if record.commit > node.commit and record.kind not in _ABOUT_COMMITTED:
             self._learned(node, record)
         node.term, node.vote, node.commit, node.place = record.term, record.vote, record.commit, record.place

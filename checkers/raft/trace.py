@@ -1,7 +1,7 @@
 """Read the traces of Raft nodes, merged into one sequence.
 
-Handles lines torn by a kill, and detects damage. Not responsible for the meaning of records. docs/raft.md describes the
-format.
+Handles lines torn by a kill, and detects damage. Not responsible for the meaning of records. docs/raft-traces.md
+describes the format.
 """
 
 from bisect import bisect_right
@@ -10,12 +10,24 @@ from itertools import chain
 from operator import attrgetter
 from os import SEEK_END
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
 _BLOCK_BYTES = 1 << 16  # what fits into a processor's cache is read a fifth faster
 _LONGEST_LINE_BYTES = 1 << 20
 _DAMAGE = (msgspec.MsgspecError, UnicodeDecodeError)
+_ABSENT = -1
+
+REQUIRED: Mapping[str, tuple[str, ...]] = {
+    **dict.fromkeys(("boot", "become_leader", "truncate"), ("index",)),
+    **dict.fromkeys(("append", "save", "commit", "apply", "reply", "refuse"), ("index", "entry_term")),
+    **dict.fromkeys(("snapshot_save", "snapshot_install"), ("index", "entry_term")),
+    "vote": ("candidate", "vote_term"),
+    "config": ("index", "config"),
+}
+"""The fields that each kind of record needs. A default in their place would look like a violation."""
+_RARE = frozenset({"vote", "config"})
 
 
 class TraceError(Exception):
@@ -27,31 +39,30 @@ class Record(msgspec.Struct, gc=False, kw_only=True):
 
     # In the order of the file, which makes reading a fifth faster.
     node: str = ""
-    boot: int
-    seq: int
+    boot: int = 0
+    seq: int = 0
     term: int
-    role: str
-    vote: str | None
+    role: Literal["follower", "pre_candidate", "candidate", "leader"]
+    vote: str | None = None
     commit: int
-    applied: int
     last: int
     kind: str
-    index: int = 0
+    index: int = _ABSENT
     entry_term: int | None = None
     hash: int | None = None
     state_hash: int | None = None
     candidate: str | None = None
-    vote_term: int = 0
+    vote_term: int = _ABSENT
     first: int = 1
     config: tuple[str, ...] | None = None
     outgoing: tuple[str, ...] | None = None
     round: int | None = None
-    asked_round: int = 0
+    asked_round: int | None = None
     asked_ns: int | None = None
     answered_by: tuple[str, ...] | None = None
     reads: str | None = None
     clock: str | None = None
-    time_ns: int = 0
+    time_ns: int = _ABSENT
     place: int = 0
 
 
@@ -100,11 +111,16 @@ class Traces:
 
     def _read(self, number: int) -> Iterator[Batch]:
         node, step, place, time_ns = self.nodes[number], len(self.nodes), number, 0
+        timed: tuple[str, ...] = ()
         try:
             for lines in _blocks(self._files[number]):
                 batch, damage = self._decode(lines)
                 for record in batch:
                     record.place = place = place + step
+                    if record.clock is not None:
+                        timed = ("time_ns",)
+                    if record.index < 0 or record.entry_term is None or record.time_ns < 0 or record.kind in _RARE:
+                        _require(record, (*REQUIRED.get(record.kind, ()), *timed), node, place // step)
                     if record.time_ns < time_ns:
                         record.time_ns = time_ns  # a machine that was restarted counts anew
                     time_ns = record.time_ns
@@ -141,6 +157,12 @@ class Traces:
             if begun <= 0 or (record := self._decoder.decode(line[begun:])).kind != "boot":
                 raise
             return record
+
+
+def _require(record: Record, fields: Iterable[str], node: str, line: int) -> None:
+    for field in fields:
+        if getattr(record, field) in (None, _ABSENT):
+            raise TraceError(f"the {record.kind} record in line {line} of the trace of {node} lacks `{field}`")
 
 
 def _blocks(path: Path) -> Iterator[bytes]:

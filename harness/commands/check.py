@@ -124,7 +124,7 @@ def check_command(
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False,
     graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None,
     truncated_tail: Annotated[str, Flag(help="error or drop: an incomplete last line.")] = "error",
-    invariants: Annotated[bool, Flag("--invariants", help="Check Raft's traces in runs' directories.")] = False,
+    invariants: Annotated[bool, Flag("--invariants", help="Check Raft traces: DIR/NODE/trace.jsonl.")] = False,
     as_json: Annotated[bool, Flag("--json", help="Only JSON on stdout.")] = False,
 ) -> None:
     """Decide whether recorded histories are linearizable. Exits 0 valid, 1 invalid, 2 unknown, 254 bad input."""

@@ -1,10 +1,11 @@
-"""`splitbrain check --invariants`: whether Raft's invariants hold in the traces of runs."""
+"""`splitbrain check --invariants`: whether Raft's invariants hold in the traces of runs, or of anybody's Raft."""
 
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
+from splitbrain.checkers.raft.invariants import TRACE
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
 from splitbrain.harness.catalogue.facts import read_results
@@ -19,7 +20,7 @@ class _Nodes(msgspec.Struct):
 
 
 def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
-    """Print the result of each run, and return the worst. Raises UsageError for anything but a run."""
+    """Print the result of each run, and return the worst. Raises UsageError for a path without traces."""
     checked = [(run, _check(run)) for run in runs]
     if terminal.json:
         terminal.document({"runs": [_row(run, check) for run, check in checked]})
@@ -39,13 +40,22 @@ def _check(run: Path) -> Check:
     return found
 
 
-def _row(run: Path, check: Check) -> dict[str, str]:
-    return {"path": printable(str(run)), "verdict": str(check.verdict), "reason": printable(check.reason)}
+def _row(run: Path, check: Check) -> dict[str, object]:
+    row = {"path": printable(str(run)), "verdict": str(check.verdict), "reason": printable(check.reason)}
+    return {**row, "details": [printable(line) for line in check.detail.splitlines()]}
 
 
 def _nodes(run: Path) -> tuple[str, ...]:
-    """Return the nodes in the run's definition, each of which must have a trace."""
+    """Return the nodes in the run's definition, each of which must have a trace; without one, those that have."""
+    hint = f"--invariants takes the directory of a run, or any that has NODE/{TRACE}"
     try:
-        return untrusted.load(run / DEFINITION, _Nodes).nodes
+        if (run / DEFINITION).exists():
+            return untrusted.load(run / DEFINITION, _Nodes).nodes
+        nodes = sorted(node.name for node in run.iterdir() if not node.is_symlink() and (node / TRACE).exists())
     except untrusted.BadRecord as error:
-        raise UsageError(f"{error}; --invariants takes the directory of a run") from error
+        raise UsageError(f"{error}; {hint}") from error
+    except OSError as error:
+        raise UsageError(f"{run}: {error.strerror}; {hint}") from error
+    if not nodes:
+        raise UsageError(f"{run}: no traces; {hint}")
+    return tuple(nodes)

@@ -349,7 +349,7 @@ def test_of_traces_without_a_common_clock_the_rules_about_times_are_left_out_and
 
 def test_a_read_may_be_served_after_the_voters_that_confirmed_it_have_changed(led):
     n1, asked_ns = led.nodes[0], led.time_ns
-    n1.append(2, 1).record("config", index=2, config=["n1", "n4", "n5"], outgoing=NODES)
+    n1.append(2, 1).record("config", index=2, config=["n1", "n3"], outgoing=NODES)
     n1.record("read", asked_round=3, round=4, asked_ns=asked_ns, answered_by=["n1", "n2"])
     assert broken(led) == []
 
