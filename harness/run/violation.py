@@ -72,7 +72,7 @@ def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> S
         f"the cluster did not recover. {limit_s:g} s after the last {last} it was not healthy: {problem}.",
         keys,
         limit_s,
-        problem=problem,
+        problem=str(problem),  # a `Problem` cannot be encoded
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec import structs
 
@@ -15,6 +16,8 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import NemesisSpec
 from splitbrain.harness.report.text import render, sentence
 from splitbrain.harness.run.judge import Findings, count_operations, judge
+from splitbrain.harness.run.violation import unhealthy
+from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test, node_names
 
@@ -371,3 +374,8 @@ def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
     results = judge(a_test("kill"), Findings(unrecovered="no answer from n1", unserved=[1]), recorded, 1)
     assert results.verdict == Verdict.UNKNOWN
     assert "kill was not healed: the engine is gone" in results.reason
+
+
+def test_why_a_cluster_is_unhealthy_can_be_saved():
+    violation = unhealthy(Problem("no answer from n1", "no answer from"), [], 60, "operation")
+    assert b'"problem":"no answer from n1"' in msgspec.json.encode(violation)
