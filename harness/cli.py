@@ -42,6 +42,7 @@ COMMANDS = {
     "merge": ("merge:merge_command", "Merge the shards of a campaign."),
     "prune": ("prune:prune_command", "Remove old runs, so that the store stays within a budget."),
     "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
+    "shrink": ("shrink:shrink_command", "Reduce a failing run to the few faults and operations that matter."),
     "export": ("export:export_command", "Write a regression test for pytest from a run."),
     "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
     "nemesis": ("nemesis:nemesis_command", "List the faults."),

@@ -46,6 +46,7 @@ def pytest_configure(config: pytest.Config) -> None:
     state = tempfile.TemporaryDirectory(prefix="splitbrain-state-")
     os.environ["SPLITBRAIN_STATE"] = state.name
     config.add_cleanup(state.cleanup)
+    os.environ["SPLITBRAIN_NO_SHRINK"] = "1"  # many campaigns fail on purpose; tests of shrinking unset it
     config.stash[_has_own_hostname] = _take_own_hostname()
 
 

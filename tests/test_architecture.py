@@ -41,6 +41,7 @@ PURE = [
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
     *(ROOT / "harness" / f"{name}.py" for name in ("bound", "signature")),
+    *(ROOT / "harness" / "run" / "shrink" / f"{name}.py" for name in ("edits", "sketches", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "catalogue" / f"{name}.py" for name in ("cells", "row")),
     *(ROOT / "harness" / "campaign" / f"{name}.py" for name in ("expand", "gate", "thresholds", "compare")),

@@ -30,7 +30,7 @@ _STAMPED = rf"(?P<plan>.+)-(?P<time>{STAMP})"
 """The name that a campaign's directory gets."""
 
 
-_NO_MATTER = ("name", "jobs", "budget", "keep", "gate")
+_NO_MATTER = ("name", "jobs", "budget", "shrink", "keep", "gate")
 """The settings of a plan that do not change what its runs test."""
 
 _CLOCKS_DIFFER_S = 300.0

@@ -16,7 +16,7 @@ from splitbrain.harness.catalogue.row_builder import RunRecord
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import save
 
-_MAY_DIFFER = ("jobs", "budget")
+_MAY_DIFFER = ("jobs", "budget", "shrink")
 """The settings of the plan that may differ between shards."""
 
 

@@ -223,6 +223,12 @@ class StoreBudget(_Strict):
         return self.days is not None or self.disk_mb is not None
 
 
+class Shrink(_Strict):
+    """CPU seconds for shrinking new failures, all together; 0 switches it off."""
+
+    budget_s: Annotated[float, Field(ge=0, le=MOST_SECONDS)] = 60.0
+
+
 class Coverage(_Strict):
     """What runs must have exercised to pass the gate."""
 
@@ -261,6 +267,7 @@ class Plan(_Strict):
     keep: Keep = Keep()
     store: StoreBudget = Field(default=StoreBudget(), exclude=True)
     """Never recorded with a campaign: that may be copied to another store, of which it must delete nothing."""
+    shrink: Shrink = Shrink()
     gate: Gate = Gate()
 
     @model_validator(mode="after")

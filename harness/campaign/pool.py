@@ -101,7 +101,7 @@ def run_process(
     try:
         in_time = _wait(process, limits.wall_s, children)
     finally:
-        _end(process)
+        end_process(process)
         code = children.reap(process)
     seconds = time.monotonic() - began
     tail = _tail(run / OUTPUT)
@@ -140,7 +140,7 @@ def _wait(process: RunProcess, seconds: float, children: ChildProcesses) -> bool
     return False
 
 
-def _end(process: RunProcess) -> None:
+def end_process(process: RunProcess) -> None:
     """End the whole process group: ask first, so that it can tear down, then kill."""
     if not process.ends_within(0):
         process.signal_group(signal.SIGTERM)

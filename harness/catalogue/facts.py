@@ -67,6 +67,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     lines: Mapping[RecordFile, Count] = {}
     command: Command = ""
     origin: Origin | None = None
+    began_ns: Integer | None = None
 
     @property
     def contradiction(self) -> str | None:
@@ -131,6 +132,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     known_hosts: str | None = None
     accept_unknown_hosts: bool = False
     nodes: object = None
+    operations: object = None
     concurrency: Integer | None = None
     seed: Integer | None = None
     version: str = ""

@@ -5,6 +5,7 @@ Turns options into a plan and prints the results. `harness.campaign` makes the r
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import shutil
@@ -47,6 +48,7 @@ class PlanOptions:
     memory: Annotated[int | None, Flag(help="Megabytes of address space for each run.")] = None
     keep: Annotated[str | None, Flag(help="Valid runs to keep in full: all, a number, or failures (none).")] = None
     disk: Annotated[float | None, Flag(help="Megabytes above which old valid runs are pruned.")] = None
+    shrink_budget: Annotated[float | None, Flag(help="CPU seconds for shrinking new failures; 0 for none.")] = None
     name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
 
     def table(self) -> dict[str, Any]:
@@ -62,6 +64,7 @@ class PlanOptions:
             budget=_given(wall_s=self.wall, runs=self.runs),
             limits=_given(wall_s=self.run_wall, memory_mb=self.memory),
             keep=_given(valid=self.keep, disk_mb=self.disk),
+            shrink=_given(budget_s=self.shrink_budget),
         )
 
 
@@ -113,7 +116,7 @@ def campaign_command(
         _prune(store, wanted, terminal)
         campaign, definition = _created(store, wanted, part)
     with nullcontext() if resume else _started(campaign):
-        summary = _conduct(campaign, definition, wanted, maker, on_failure, terminal)
+        summary = _conduct(campaign, definition, wanted, maker, on_failure, judge, terminal)
     _prune(campaign.store, wanted, terminal, campaign)
     raise Exit(_finish(campaign, summary, judge, wanted.gate, terminal))
 
@@ -261,11 +264,13 @@ def _conduct(
     plan: Plan,
     executor: Executor,
     on_failure: str | None,
+    judge: Judge | None,
     terminal: Terminal,
 ) -> Summary:
     """Run the campaign and return its summary."""
     from splitbrain.harness.campaign.on_failure import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
+    from splitbrain.harness.campaign.shrinking import shrink_failures
     from splitbrain.harness.commands.console.progress import CampaignProgress
     from splitbrain.harness.report.morning import write_morning_report
 
@@ -274,6 +279,9 @@ def _conduct(
         try:
             hook = FailureHook(campaign.store, on_failure)
             summary = CampaignRunner(campaign, plan, executor, progress, hook).run()
+            if summary.counts["invalid"] and plan.shrink.budget_s and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
+                accepted = judge.accepted if judge else ()
+                terminal.best_effort("shrinking", lambda: shrink_failures(campaign, plan, accepted, progress.say))
             terminal.best_effort("the morning report", lambda: write_morning_report(campaign))
         except (KeyboardInterrupt, Interrupted, EnvironmentFailure) as end:
             if isinstance(end, EnvironmentFailure) and not any(campaign.runs()):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Annotated
 
@@ -41,12 +42,23 @@ def export_command(
         text = simulated(artefact)
     else:
         text = recorded(artefact, _violation(artefact, path if path.is_dir() else path.parent))
+    Terminal().lines([write_test(pytest, text)])
+
+
+def require_new(pytest: Path) -> None:
+    """Raise `UsageError` if it is clear beforehand that the test cannot be written."""
+    if os.path.lexists(pytest) or not pytest.parent.is_dir():
+        raise UsageError(f"--pytest {pytest}: name a new file in an existing directory")
+
+
+def write_test(pytest: Path, text: str) -> str:
+    """Write a new test file, and return how to run it. Raises `UsageError`."""
     try:
         with pytest.open("x", encoding="utf-8") as file:
             file.write(text)
     except OSError as error:
         raise UsageError(f"--pytest {pytest}: {error.strerror}; name a new file in an existing directory") from error
-    Terminal().lines([f"wrote {pytest}; run it with: pytest {escape.shell(_as_argument(pytest))}"])
+    return f"wrote {pytest}; run it with: pytest {escape.shell(_as_argument(pytest))}"
 
 
 def _as_argument(path: Path) -> str:

@@ -6,7 +6,7 @@ Not responsible for what passes (`harness.campaign.gate`).
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
@@ -23,6 +23,7 @@ if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads t
     from splitbrain.harness.campaign.gate import GateDecision
     from splitbrain.harness.campaign.plan import Gate
     from splitbrain.harness.catalogue.row import Row
+    from splitbrain.harness.signature import Signature
 
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
 
@@ -103,6 +104,11 @@ class Judge:
                 for path in to.glob(REPORTS[kind].replace("-1.", "-[0-9]*.")):
                     self._terminal.best_effort(str(path), path.unlink)
 
+    @property
+    def accepted(self) -> Collection[Signature]:
+        """The failures that the baseline accepts."""
+        return self._accepted.signatures() if self._accepted else ()
+
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> Judgement:
         """Return the decision on the campaign by these settings."""
         from splitbrain.harness.campaign.audit import audit
@@ -168,8 +174,9 @@ class Judge:
 def print_decision(made: Judgement, terminal: Terminal) -> None:
     """Print the failures, the findings, and last the decision in one line."""
     from splitbrain.harness.report.campaign import render_gate
+    from splitbrain.harness.report.shrunk import shrunk_by_run
 
-    *lines, last = render_gate(made.campaign.name, made.decision)
+    *lines, last = render_gate(made.campaign.name, made.decision, shrunk_by_run(made.campaign.store, made.rows))
     terminal.lines(lines)
     terminal.verdict(made.decision.verdict, last)
 
@@ -193,11 +200,11 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 
 def _render(kind: str, made: Judgement) -> str:
-    from splitbrain.harness.report import examples, junit, markdown
+    from splitbrain.harness.report import examples, junit, markdown, shrunk
 
     name, decision = made.campaign.name, made.decision
     if kind == "junit":
-        return junit.render(name, made.rows, decision)
+        return junit.render(name, made.rows, decision, shrunk.shrunk_by_run(made.campaign.store, made.rows))
     if kind == "markdown":
         return markdown.gate_report(name, decision, examples.windows(made.campaign.store, decision.failures))
     document = {"campaign": name, **msgspec.to_builtins(decision)}

@@ -69,8 +69,8 @@ def print_failure(failure: EnvironmentFailure, directory: RunDirectory, terminal
         terminal.document({"run": str(directory.path), "verdict": Verdict.UNKNOWN, "reason": str(failure)})
 
 
-def print_results(test: Test, results: Results, directory: RunDirectory, terminal: Terminal) -> None:
-    """Print the results, and save the same text in the run directory, with a page if the run is not valid."""
+def write_reports(test: Test, results: Results, directory: RunDirectory, terminal: Terminal) -> str:
+    """Save the results as text, with a page if the run is not valid, and return the text."""
     if results.verdict != Verdict.VALID:
         write_page(directory, terminal)
     text = render(test, results, directory.path)
@@ -78,6 +78,12 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
         directory.report.write_text(text + "\n", encoding="utf-8", errors="backslashreplace")
     except OSError as error:
         terminal.say(f"{directory.report} cannot be written: {error.strerror}")
+    return text
+
+
+def print_results(test: Test, results: Results, directory: RunDirectory, terminal: Terminal) -> None:
+    """Print the results, and save their reports in the run directory."""
+    text = write_reports(test, results, directory, terminal)
     if terminal.json:
         errors = msgspec.to_builtins(error_shares(directory.history))
         terminal.document(

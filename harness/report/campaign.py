@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.audit import RunSummary, Summary
@@ -45,14 +45,15 @@ def sentence(summary: Summary) -> str:
     return f"{summary.verdict}: {reason}{early}"
 
 
-def render_gate(name: str, decision: GateDecision) -> list[str]:
-    """Return the failures, the findings, and last the decision in one line."""
+def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence[str]] = {}) -> list[str]:
+    """Return the failures, the findings, and last the decision in one line. `shrunk` has small failures by run."""
     failures = [
         line
         for failure in decision.failures
         for line in (
             f"{failure.count} x {failure.title}{' (known)' if failure.known else ''}",
             f"    first in {failure.example.run}; to run again: {failure.example.command}",
+            *(f"    {line}" for line in shrunk.get(failure.example.run, ()) if not failure.known),
         )
     ]
     gone = [f"accepted, but no run had it: {signature}" for signature in decision.gone]

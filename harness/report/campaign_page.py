@@ -18,6 +18,8 @@ from splitbrain.harness.report.campaign import sentence
 from splitbrain.harness.report.html import Table, commands, document, rows_of, section, table, text
 from splitbrain.harness.report.matrix import label, marks, matrix, trend, varied_axes
 from splitbrain.harness.report.night import Night, since
+from splitbrain.harness.report.shrunk import shrunk_lines
+from splitbrain.harness.run.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 
 _SLOWEST = 5
@@ -92,10 +94,17 @@ def _failure(failure: FailureGroup, night: Night, to: Link) -> str:
         f"<p>{text(example.reason)}</p>"
         f'<p><a href="{text(to(example.run))}">See seed {text(example.seed)}</a> of {text(example.cell)}. '
         f'<span class="note">First bad version: {text(since(failure, night.history))}.</span></p>'
+        + _shrunk(example, night, to)
         + (f"<p>The other runs:</p>{marks(others[:_MOST_LINKS], to)}" if others else "")
         + commands([("run again", example.command)] if example.command else [])
         + "</section>"
     )
+
+
+def _shrunk(example: Row, night: Night, to: Link) -> str:
+    lines = "\n".join(map(text, shrunk_lines(night.campaign.store / example.run)))
+    address = text(to(f"{example.run}/{SHRUNK}"))
+    return f'<p>Shrunk to <a href="{address}">this run</a>:</p><pre tabindex="0">{lines}</pre>' if lines else ""
 
 
 def _changes(night: Night, to: Link) -> str:

@@ -9,6 +9,9 @@ from pathlib import Path
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import FailureGroup
 from splitbrain.harness.catalogue.facts import read_results
+from splitbrain.harness.report.shrunk import shrunk_lines
+from splitbrain.harness.report.text import timeline_lines
+from splitbrain.harness.run.shrink.summary import SHRUNK
 
 MOST = 5
 """The most kinds of failure that are shown in detail."""
@@ -17,15 +20,23 @@ _MOST_LINES = 40
 
 
 def windows(store: Path, failures: Iterable[FailureGroup]) -> dict[str, list[str]]:
-    """Return the details of each example's failed check, by run: the operations that contradict each other, and why."""
-    found = {}
-    for failure in islice(failures, MOST):
-        results = read_results(store / failure.example.run)
-        broken = results.checks.values() if results else ()
-        check = next((check for check in broken if check.verdict is Verdict.INVALID and check.detail), None)
-        if check is not None:
-            found[failure.example.run] = [*check.detail.splitlines()[:_MOST_LINES], check.reason]
-    return found
+    """Return the lines that explain each example, by run: what it was shrunk to, or else its timeline and details."""
+    runs = (failure.example.run for failure in islice(failures, MOST))
+    return {run: lines for run in runs if (lines := _explanation(store / run))}
+
+
+def _explanation(run: Path) -> list[str]:
+    if shrunk := shrunk_lines(run):
+        return [*_details(run / SHRUNK), *shrunk]
+    return [*_details(run), *timeline_lines(run)]
+
+
+def _details(run: Path) -> list[str]:
+    """Return the operations that contradict each other, and why."""
+    results = read_results(run)
+    broken = results.checks.values() if results else ()
+    check = next((check for check in broken if check.verdict is Verdict.INVALID and check.detail), None)
+    return [] if check is None else [*check.detail.splitlines()[:_MOST_LINES], check.reason]
 
 
 def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) -> list[Path]:

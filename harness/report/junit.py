@@ -7,7 +7,7 @@ cases of a second suite.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from xml.etree import ElementTree
 
 from splitbrain.checkers.result import Verdict
@@ -17,13 +17,13 @@ from splitbrain.harness.escape import xml as _text
 from splitbrain.harness.signature import Signature
 
 
-def render(name: str, rows: Sequence[Row], decision: GateDecision) -> str:
-    """Return the XML document."""
+def render(name: str, rows: Sequence[Row], decision: GateDecision, shrunk: Mapping[str, Sequence[str]] = {}) -> str:
+    """Return the XML document. `shrunk` has the lines about small failures, by run."""
     new = {failure.signature for failure in decision.failures if not failure.known}
     root = ElementTree.Element("testsuites", name=_text(name))
     runs = _add_suite(root, name, len(rows), sum(row.seconds for row in rows))
     for row in rows:
-        _add_run(runs, row, new)
+        _add_run(runs, row, new, shrunk.get(row.run, ()))
     _set_counts(runs)
     gate = _add_suite(root, f"{name} gate", len(decision.findings), 0.0)
     for finding in decision.findings:
@@ -42,7 +42,7 @@ def _set_counts(suite: ElementTree.Element) -> None:
         suite.set(attribute, str(len(suite.findall(f"testcase/{tag}"))))
 
 
-def _add_run(suite: ElementTree.Element, row: Row, new: set[Signature | None]) -> None:
+def _add_run(suite: ElementTree.Element, row: Row, new: set[Signature | None], shrunk: Sequence[str]) -> None:
     name = f"seed {row.seed}" if row.job is None else f"{row.job} seed {row.seed}"
     case = ElementTree.SubElement(
         suite, "testcase", classname=_text(str(row.cell)), name=_text(name), time=f"{row.seconds:.3f}"
@@ -51,7 +51,7 @@ def _add_run(suite: ElementTree.Element, row: Row, new: set[Signature | None]) -
         _add_outcome(case, "skipped", f"known: {row.signature}", "")
     elif row.verdict is Outcome.INVALID:
         title = str(row.signature or "invalid, without a signature")
-        _add_outcome(case, "failure", title, title).text = _text(f"{row.reason}\n{row.run}\n{row.command}")
+        _add_outcome(case, "failure", title, title).text = _text("\n".join([row.reason, row.run, row.command, *shrunk]))
     elif row.verdict is Outcome.CRASH:
         _add_outcome(case, "error", row.ended, "crash").text = _text(f"{row.reason}\n{row.run}")
     elif row.verdict is not Outcome.VALID:

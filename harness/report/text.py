@@ -9,10 +9,11 @@ from typing import Protocol
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
+from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.report.errors import error_lines
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import HISTORY, PAGE
-from splitbrain.harness.test import Test, replay_command
+from splitbrain.harness.test import Test, own_code, replay_command
 
 
 class CheckLine(Protocol):
@@ -34,14 +35,27 @@ _MEANING = {
 def render(test: Test, results: Results, run: Path) -> str:
     """Return the details, the numbers, and last the verdict in one sentence."""
     lines = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
+    if results.verdict == Verdict.INVALID:
+        lines = [*timeline_lines(run), *lines]
     lines += [*_numbers(results), f"run directory  {run}", f"to run again   {results.command}"]
     if results.verdict == Verdict.INVALID:
         lines.append(f"to replay      {replay_command(str(run), test)}")
+        if test.system == OPTIONS["system"].default and test.operations is None:
+            words = ["splitbrain shrink", escape.shell(str(run)), *own_code(test.system, test.workload)]
+            lines.append(f"to shrink      {' '.join(words)}")
     lines += error_lines(run / HISTORY)
     if results.verdict != Verdict.VALID:
         lines.append(f"report page    {run / PAGE}")
     lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
     return "\n".join([*map(escape.terminal, lines), sentence(results)])
+
+
+def timeline_lines(run: Path) -> list[str]:
+    """Return the timeline of a run under a title; nothing unless it failed."""
+    from splitbrain.harness.run.timeline import timeline  # valid runs need not wait for the import
+
+    moments = timeline(run)
+    return ["timeline, * marks the evidence", *map(str, moments)] if moments else []
 
 
 def sentence(results: Results) -> str:

@@ -41,7 +41,7 @@ class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", ta
 class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
     """A cluster that did not serve everybody within `limit_s`, with at most `MOST_KEYS` of the unserved keys.
 
-    `problem` is why it was not healthy, `lasting` names faults that were still in force.
+    `problem` is why it was not healthy, `lasting` names faults that were still in force. A stall has a `time_ns`.
     """
 
     sentence: str
@@ -50,10 +50,13 @@ class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_fiel
     unserved: Sequence[Key] = ()
     unserved_count: int = 0
     lasting: Sequence[str] = ()
+    time_ns: int | None = None
 
 
 class Told(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
     """A violation that only a sentence explains: a crash, or one from a workload of the user's own."""
+
+    time_ns: int | None = None
 
 
 AnyViolation = Counterexample | BrokenInvariants | Standstill | Told
@@ -103,18 +106,19 @@ def unserved_meanwhile(keys: Sequence[Key], limit_s: float, lasting: Sequence[st
 
 def stalled(stall: Stall, limit_s: float) -> Standstill:
     """Return that clients failed for too long between two faults, or after the last."""
-    return _standstill(
+    found = _standstill(
         f"liveness no {stall.kind} succeeded while no fault was in force",
         f"the cluster stalled. No fault was in force from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
         f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
         (),
         limit_s,
     )
+    return msgspec.structs.replace(found, time_ns=stall.end_ns)
 
 
 def crashed(crash: Exit) -> Told:
     """Return that a node exited by itself. Its last words tell one cause from another."""
-    return Told(f"a node exited by itself {without_details(crash.ending.words or '')}".strip())
+    return Told(f"a node exited by itself {without_details(crash.ending.words or '')}".strip(), time_ns=crash.latest_ns)
 
 
 def _count(keys: Sequence[Key]) -> str:

@@ -168,6 +168,21 @@ class Terminal:
         wide.print(table, soft_wrap=False)
 
     @contextmanager
+    def status(self, title: str) -> Iterator[Callable[[str], None]]:
+        """Print the title, and yield a function that rewrites one line below it, on a terminal only."""
+        self.say(title)
+
+        def show(text: str) -> None:
+            if sys.stderr.isatty():
+                width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
+                print(f"\r{escape.terminal(text)[: width - 1]}\x1b[K", end="", file=sys.stderr, flush=True)
+
+        try:
+            yield show
+        finally:
+            show("")
+
+    @contextmanager
     def progress(self, title: str, seconds: float, now_ns: Callable[[], int]) -> Iterator[None]:
         """Show a bar that follows a clock up to `seconds` while the body runs; without a terminal, print one line."""
         if not sys.stderr.isatty():

@@ -38,13 +38,14 @@ from splitbrain.harness.report.page import scene
 from splitbrain.harness.report.page.columns import Scale, columns, thinned
 from splitbrain.harness.report.page.data import ClockErrorPeriod, FaultPeriod, NodeTimeline, PageData, Window
 from splitbrain.harness.report.page.document import PageText, document
-from splitbrain.harness.report.page.evidence import counterexample, not_served, other
+from splitbrain.harness.report.page.evidence import counterexample, not_served, other, timeline_section
 from splitbrain.harness.report.page.logs import logs
 from splitbrain.harness.report.page.nodes import node
 from splitbrain.harness.report.page.series import series
 from splitbrain.harness.report.page.spans import Spans
 from splitbrain.harness.report.runs import words
 from splitbrain.harness.report.text import meaning
+from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted import BadRecord, node_files
@@ -101,6 +102,7 @@ def _of_run(directory: Path) -> Report:
         ],
         commands=_commands(directory, results, test),
         evidence=_evidence(results, example, history, data),
+        timeline=timeline_section(timeline(directory)),
         tables=_tables(results, faults),
         logs=logs(directory, results.origin if results else None, data.window),
     )

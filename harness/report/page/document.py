@@ -50,7 +50,7 @@ class LogExcerpt(NamedTuple):
 
 
 class PageText(NamedTuple):
-    """The texts of the page. `evidence`, which explains the verdict, is HTML made from escaped texts."""
+    """The texts of the page. `evidence` and `timeline`, which explain the verdict, are HTML made from escaped texts."""
 
     title: str
     verdict: str
@@ -61,6 +61,7 @@ class PageText(NamedTuple):
     evidence: str
     tables: Sequence[Table]
     logs: Sequence[LogExcerpt]
+    timeline: str = ""
 
 
 def document(story: PageText, data: PageData) -> str:
@@ -74,7 +75,7 @@ def document(story: PageText, data: PageData) -> str:
         notes=story.notes,
         known=story.commands,
         main=Template(asset("page/charts.html")).substitute(
-            evidence=story.evidence,
+            evidence=story.evidence + story.timeline,
             jump=jump if data.window else "",
             charts="".join(_chart(chart) for chart in CHARTS if chart.is_shown(data)),
             tables="".join([*map(table, story.tables), *map(_log, story.logs)]),

@@ -10,8 +10,9 @@ from collections.abc import Iterable, Sequence
 from splitbrain.checkers.explain.picture import STYLE, WIDTH, picture
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, Precedence
-from splitbrain.harness.report.html import text
+from splitbrain.harness.report.html import rows_of, text
 from splitbrain.harness.report.page.scene import Circumstance
+from splitbrain.harness.run.timeline import Moment
 
 _MOST_STEPS_SHOWN = 30
 _MOST_STATES_SHOWN = 5
@@ -46,6 +47,15 @@ def other(check: str, reason: str, detail: str) -> str:
     """Return the section for any other check that failed."""
     lines = f'<pre tabindex="0">{_lines(detail)}</pre>' if detail else ""
     return _section(f"Check {check} failed", f"<p>{text(reason)}</p>", lines)
+
+
+def timeline_section(moments: Sequence[Moment]) -> str:
+    """Return the section with the timeline of a failing run, the evidence in bold; nothing without one."""
+    rows = [
+        [f"{one.time_s:.3f} s", one.kind, f"<strong>{text(one.text)}</strong>" if one.is_evidence else text(one.text)]
+        for one in moments
+    ]
+    return _section("Timeline", rows_of(("time", "kind", "what happened"), rows)) if rows else ""
 
 
 def _section(title: str, *parts: str) -> str:

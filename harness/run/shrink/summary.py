@@ -1,0 +1,60 @@
+"""What shrinking achieved: `shrink.json` in the directory of the small run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+import msgspec
+
+from splitbrain.harness.run.timeline import Moment
+from splitbrain.harness.signature import Signature
+
+SUMMARY = "shrink.json"
+SHRUNK = "shrunk"
+"""Where a campaign keeps the small run: inside the one that failed, so that nothing counts it as a run of its own."""
+
+Ending = Literal["done", "budget", "interrupted"]
+
+
+class Size(msgspec.Struct, frozen=True):
+    """How large a test is. `operations` is None if only the artefact of a run is known."""
+
+    faults: int
+    operations: int | None
+    nodes: int
+    clients: int
+    seconds: float
+
+    def compared(self, after: Size) -> str:
+        """Return `faults 38 -> 1, operations 10363 -> 4, ...`."""
+        pairs = ((name, getattr(self, name), getattr(after, name)) for name in self.__struct_fields__)
+        return ", ".join(f"{name} {_number(old)} -> {_number(new)}" for name, old, new in pairs)
+
+
+def _number(value: float | None) -> str:
+    return "?" if value is None else str(round(value, 3)).removesuffix(".0")
+
+
+class Summary(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of shrinking. Without `after`, the failure was not found again, and there is no small run.
+
+    `minimal`: with its seed, no single fault can be left out. `notes` say what could not be reduced or confirmed.
+    """
+
+    recorded_signature: Signature
+    signature: Signature | None = None
+    reason: str | None = None
+    before: Size
+    after: Size | None = None
+    minimal: bool = False
+    ended: Ending
+    notes: Sequence[str] = ()
+    runs: int
+    cpu_s: float
+    seed: int | None = None
+    digest: str | None = None
+    run: str | None = None
+    artefact: str | None = None
+    command: str | None = None
+    timeline: Sequence[Moment] = ()
