@@ -4,11 +4,12 @@ First goes whatever is too old. Then, while the store is too large, and the olde
 
 1. the histories and logs of valid runs;
 2. the rest of them: campaigns in which nothing went wrong, and in others all but their rows;
-3. campaigns and single runs in which something went wrong;
-4. the last campaign of each other plan.
+3. the histories and logs of the newest campaign's valid runs, which is all that it ever loses;
+4. campaigns and single runs in which something went wrong;
+5. the last campaign of each other plan.
 
-The newest campaign, what is under way, and files of others are never touched. Pruning never makes a gate pass: a failed
-run goes only with its whole campaign, and the last campaign of a plan only after all earlier ones.
+What is under way, and files of others, are never touched. Pruning never makes a gate pass: a failed run goes only with
+its whole campaign, and the last campaign of a plan only after all earlier ones.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class Pruned(msgspec.Struct, frozen=True):
         return f"{sizes} ({what}){'' if self.within_budget else over}"
 
 
-@dataclass
+@dataclass(eq=False)
 class _Stored:
     """A campaign, which has an `entry`, or a single run. `earlier` must be gone before it may go."""
 
@@ -84,17 +85,29 @@ class _Stored:
 def prune(
     store: Path, budget: StoreBudget, now: float, say: Say, dry_run: bool = False, spared: Path | None = None
 ) -> Pruned:
-    """Remove what exceeds the budget, and return what that was. `say` reports what cannot be removed."""
+    """Remove what exceeds the budget, and return what that was. `say` reports what cannot be removed.
+
+    The `spared` campaign is treated like the newest.
+    """
     store = store.resolve()
     most_bytes, oldest = (budget.disk_mb or math.inf) * 1e6, now - (budget.days or math.inf) * _DAY_S
-    stored = [one for one in (*_campaigns(store, now), *_single_runs(store, now)) if one.path != spared]
-    stored.sort(key=lambda one: (one.is_last, one.began))
+    campaigns = list(_campaigns(store))
+    # One that began in the future stays, but does not take the place of the newest.
+    past = [one for one in campaigns if one.began <= now]
+    old = [one for one in (*past[:-1], *_single_runs(store, now)) if one.path != spared]
+    old.sort(key=lambda one: (one.is_last, one.began))
+    newest = [one for one in campaigns if one not in old]
     pruner = _Pruner(store, say, dry_run)
     before = pruner.size_bytes
-    for one in stored:
+    for one in old:
         if one.began < oldest:
             pruner.attempt(pruner.remove, one)
-    for step in (pruner.keep_results, pruner.keep_failures, pruner.remove):
+    for step, stored in (
+        (pruner.keep_results, old),
+        (pruner.keep_failures, old),
+        (pruner.keep_results, newest),
+        (pruner.remove, old),
+    ):
         for one in stored:
             if pruner.exceeds(most_bytes):
                 pruner.attempt(step, one)
@@ -211,12 +224,11 @@ class _Pruner:
         return total
 
 
-def _campaigns(store: Path, now: float) -> Iterator[_Stored]:
-    """Yield all campaigns but the newest. One that began in the future stays too, and does not count as that."""
-    found = entries(store)
-    last = {entry.plan: entry for entry in found}
-    ours = [entry for entry in found if not entry.broken or any(entry.campaign.path.glob("*/job.json"))]
-    for entry in [entry for entry in ours if entry.began <= now][:-1]:
+def _campaigns(store: Path) -> Iterator[_Stored]:
+    """Yield the campaigns, the oldest first, without directories that only have the name of one."""
+    ours = [entry for entry in entries(store) if not entry.broken or any(entry.campaign.path.glob("*/job.json"))]
+    last = {entry.plan: entry for entry in ours}
+    for entry in ours:
         is_last = entry is last[entry.plan]
         earlier = [one.campaign.path for one in ours if one.plan == entry.plan][:-1] if is_last else []
         yield _Stored(entry.campaign.path, entry.began, entry, is_last, earlier)
