@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sysconfig
 import traceback
-from collections import Counter
+from collections import defaultdict
 from pathlib import Path
 
 from splitbrain.harness.errors import EnvironmentFailure
@@ -14,7 +14,7 @@ MISTAKES = (TypeError, AttributeError, NameError, ImportError)
 
 _FEW = 10
 _MANY = 30
-"""How many calls there must be if all are of one method: others may work."""
+"""How many calls there must be if all are of one method: it may work once others have been called."""
 
 NO_CLIENT = "client"
 """What failed if there is no client whose methods could be called."""
@@ -24,26 +24,34 @@ class BrokenClients(EnvironmentFailure):
     """No client can do its work, so there is nothing to test."""
 
 
-class FirstCalls:
-    """Watches the calls of all clients until the first one that does not end in the same kind of mistake."""
+class _Streak:
+    """Counts calls from the first one on, as long as all end in the same kind of mistake."""
 
     def __init__(self) -> None:
-        self._calls: Counter[str] = Counter()
-        self._mistake: type[Exception] | None = None
-        self._is_over = False
+        self._kinds: set[type[Exception] | None] = set()
+        self._count = 0
+
+    def after(self, error: BaseException | None) -> int:
+        self._kinds.add(next((kind for kind in MISTAKES if isinstance(error, kind)), None))
+        self._count += 1
+        return self._count if len(self._kinds) == 1 and None not in self._kinds else 0
+
+
+class FirstCalls:
+    """Watches the first calls of all clients, together and by method."""
+
+    def __init__(self) -> None:
+        self._all = _Streak()
+        self._methods: defaultdict[str, _Streak] = defaultdict(_Streak)
 
     def note(self, method: str, error: BaseException | None, called: object) -> None:
         """Learn how a call of `called` ended. Raises `BrokenClients` if all have ended in the same mistake."""
-        kind = next((kind for kind in MISTAKES if isinstance(error, kind)), None)
-        self._is_over = self._is_over or kind is None or self._mistake not in (None, kind)
-        if self._is_over or error is None:
-            return
-        self._mistake = kind
-        self._calls[method] += 1
-        is_general = len(self._calls) > 1 or NO_CLIENT in self._calls
-        if (count := self._calls.total()) >= (_FEW if is_general else _MANY):
+        together, alone = self._all.after(error), self._methods[method].after(error)
+        is_general = together >= _FEW and (len(self._methods) > 1 or method == NO_CLIENT)
+        if error is not None and (is_general or (alone >= _MANY and method != NO_CLIENT)):
+            calls = f"{together} calls of clients" if is_general else f"{alone} calls of `{method}`"
             mistake = f"{type(error).__name__}: {short(str(error))} ({_place(error, called)})"
-            raise BrokenClients(f"the first {count} calls of clients all ended like this: {mistake}")
+            raise BrokenClients(f"the first {calls} all ended like this: {mistake}")
 
 
 def _place(error: BaseException, called: object) -> str:

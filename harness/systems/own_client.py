@@ -6,8 +6,11 @@ Responsible for deadlines, and for turning exceptions into outcomes. Where the m
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from inspect import isawaitable, iscoroutine, iscoroutinefunction
+from typing import Any
 
 import msgspec
 
@@ -49,13 +52,16 @@ class OwnClient:
 
     async def open(self) -> None:
         """Create the object, in the thread that will call it, since it may connect at once."""
+        making = self._thread.submit(self._new)
         try:
             async with asyncio.timeout(self.timeout_s):
-                made = await asyncio.wrap_future(self._thread.submit(self._new))
+                made = await asyncio.wrap_future(making)
                 client = await asyncio.wrap_future(self._loop.submit(lambda: made)) if iscoroutine(made) else made
         except UsageError:
             raise
         except Exception as error:  # without a client, no operation can have begun
+            self._loops.close(lambda: _discard(making), self._thread, self._loop)
+            self._renew()
             self._first_calls.note(NO_CLIENT, error, self._new)
             raise Definite(_text(error)) from error
         self._client = client
@@ -115,10 +121,22 @@ class OwnClient:
             self._loops.close(close, self._thread, self._loop)
         else:
             self._loops.end(self._loop)
+        self._renew()
+
+    def _renew(self) -> None:
         self._thread.end()
         self._client = None
         self._thread, self._loop = ClientThread(), self._loops.for_a_client()
         self._is_apart = self._loops.are_apart
+
+
+def _discard(making: Future[Any]) -> object:
+    """Close a client that came too late, or drop what a failed one had opened. Else nodes run out of connections."""
+    if (error := making.exception()) is not None:
+        traceback.clear_frames(error.__traceback__)
+        return None
+    made = making.result()
+    return made.close() if hasattr(made, "close") and not iscoroutine(made) else None
 
 
 def _recordable(result: object) -> object:

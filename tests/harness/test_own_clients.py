@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+import weakref
 from contextlib import suppress
 
 import pytest
@@ -274,6 +275,37 @@ def test_clients_that_block_and_share_what_is_tied_to_a_loop_go_on_to_share_it()
 # -- how they end ------------------------------------------------------------------------------------------------------
 
 
+def test_a_client_that_is_made_too_late_is_closed():
+    begun, given_up, closed = threading.Event(), threading.Event(), threading.Event()
+
+    class Late:
+        def __init__(self):
+            begun.set()
+            given_up.wait(LONG_S)
+
+        async def close(self):
+            closed.set()
+
+    while not begun.is_set():  # on a busy machine, the time may be over before its thread starts
+        with pytest.raises(Definite, match="timed out"):
+            asyncio.run(OwnClient(Late, 0.05).open())
+    given_up.set()
+    assert closed.wait(LONG_S)
+
+
+def test_a_client_that_fails_halfway_does_not_keep_its_connections():
+    dropped = threading.Event()
+
+    class Halfway:
+        def __init__(self):
+            weakref.finalize(self, dropped.set)
+            raise ConnectionRefusedError
+
+    with pytest.raises(Definite) as raised:
+        asyncio.run(OwnClient(Halfway, LONG_S).open())
+    assert dropped.wait(LONG_S), raised
+
+
 class Closing:
     def __init__(self, how):
         self.how = how
@@ -351,16 +383,19 @@ def calls_until_the_end(*calls):
     [
         ([("read",), ("write", 1)], 10, Mistaken.read.__code__.co_firstlineno + 1),
         ([("swap", 1)], 30, Mistaken.swap.__code__.co_firstlineno),
-        ([("swap", 1), ("read",)], None, None),
-        ([("swap", 1, 2), ("read",)], None, None),
+        ([("swap", 1), ("read",)], 59, Mistaken.read.__code__.co_firstlineno + 1),
+        ([("swap", 1, 2), ("read",)], 59, Mistaken.read.__code__.co_firstlineno + 1),
+        ([("swap", 1, 2), ("swap", 1)], None, None),
     ],
-    ids=["same", "one method", "different", "some work"],
+    ids=["same", "one method", "different", "another works", "sometimes"],
 )
 def test_a_run_whose_first_calls_all_end_in_the_same_mistake_ends(calls, count, line):
     found, reason = calls_until_the_end(*calls)
     assert found == count
     if count is not None:
-        assert re.search(rf"the first {count} calls .*Error: .*\(.*test_own_clients.py:({line}|{line + 4})\)$", reason)
+        assert re.search(
+            rf"the first {min(count, 30)} calls .*Error: .*\(.*test_own_clients.py:({line}|{line + 4})\)$", reason
+        )
 
 
 # -- whole runs --------------------------------------------------------------------------------------------------------
