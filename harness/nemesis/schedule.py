@@ -140,7 +140,7 @@ class Cycle(Struct, frozen=True):
     def _template(self, context: Context) -> Template:
         name = self.fault.fault.name
         if not self.is_on:
-            aim = self.fault.fault.at_followers if self.fault.alternates and self.ended % 2 else {}
+            aim = self.fault.fault.at_followers if self.fault.alternates and self.ended % 2 == 0 else {}
             return Template(start_of(name), value={**draw(self.fault, context.random), **aim, **self.fault.given})
         is_patient = self.unproved_until_ns is not None and context.time_ns < self.unproved_until_ns
         return Template(stop_of(name), value=ONLY_IF_PROVED if is_patient else None)

@@ -63,7 +63,7 @@ class RecurringFault(msgspec.Struct, frozen=True):
     is_lasting: bool = False
     """Whether it comes only at the end of a run, when the cluster has to serve every register in spite of it."""
     alternates: bool = False
-    """Whether every second one is `Fault.at_followers`. A short run has too few faults to leave that to chance."""
+    """Whether the first and every other one is `Fault.at_followers`. A short run has too few to leave it to chance."""
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from nats.js.kv import KeyValue
 
 _TIMEOUT_S = 5.0
+_DIRECT_S = 0.2
+"""How long a direct read may take. It goes to any copy, also one that is cut off, and the next may have more luck."""
 _BUCKET = "registers"
 _MOST_COPIES = 5
 """JetStream keeps no more."""
@@ -74,7 +76,7 @@ class Nats(System):
         return None
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
-        return NatsClient(node)
+        return NatsClient(node, direct=self.tuning["reads"] == "direct")
 
 
 _OPENER = build_opener(ProxyHandler({}))
@@ -109,8 +111,9 @@ async def _create_bucket(nodes: Sequence[NodeLocation], *, direct: bool) -> None
 class NatsClient:
     """A client of one node, which hands requests on to the leader."""
 
-    def __init__(self, node: NodeLocation) -> None:
+    def __init__(self, node: NodeLocation, *, direct: bool) -> None:
         self._node = node
+        self._direct = direct
         self._connection: Connection | None = None
         self._bucket: KeyValue | None = None
 
@@ -141,19 +144,28 @@ class NatsClient:
 
         bucket = await self._open()
         try:
-            entry = await bucket.get(str(key))
+            async with asyncio.timeout(_DIRECT_S if self._direct else None):
+                entry = await bucket.get(str(key))
+        except TimeoutError as error:
+            raise Definite("no copy answered") from error
         except KeyNotFoundError:
             return None, 0
         return json.decode(entry.value or b"null"), entry.revision or 0
 
     async def _open(self) -> KeyValue:
-        """Return the bucket. Without a connection, no operation can have begun."""
+        """Return the bucket. Without a connection, no operation can have begun.
+
+        Nobody is asked about the bucket: only its leader would answer, so clients of a node that is cut off would idle.
+        """
+        from nats.js.kv import KeyValue
+
         if self._bucket is None:
             try:
                 self._connection = await _connect(self._node)
-                self._bucket = await self._connection.jetstream(timeout=_TIMEOUT_S).key_value(_BUCKET)
             except Exception as error:
                 raise Definite(f"not connected: {error!r}") from error
+            stream = self._connection.jetstream(timeout=_TIMEOUT_S)
+            self._bucket = KeyValue(_BUCKET, f"KV_{_BUCKET}", f"$KV.{_BUCKET}.", stream, self._direct)
         return self._bucket
 
     async def close(self) -> None:

@@ -103,3 +103,14 @@ def test_a_weak_setting_is_caught(system, tuning, options, tmp_path):
         if results["verdict"] == "invalid":
             return
     pytest.fail(f"never caught; the last run: {results['reason']}")
+
+
+@pytest.mark.slow
+def test_the_compare_and_set_of_nats_2_9_10_is_caught(tmp_path):
+    program = DATABASES["nats"]
+    if not Path(program).exists() or b"v2.9.10" not in subprocess.check_output([program, "-v"], timeout=60):
+        pytest.skip("NATS 2.9.10 is not installed")
+    options = ["--workload", "cas-register", "--nemesis", "none", "--time-limit", "5"]
+    assert any(
+        run("nats", "local", tmp_path / seed, *options, "--seed", seed)["verdict"] == "invalid" for seed in "234"
+    )

@@ -347,5 +347,5 @@ def test_every_second_partition_may_be_aimed_at_followers_unless_a_shape_is_give
     fault = RecurringFault(FAULTS["partition"], given, alternates=True)
     invocations = simulate(TimeLimit(100, nemesis(generator([fault])))).invocations
     shapes = [event.value["shape"] for event, _ in invocations if event.f == "start-partition"]
-    assert set(shapes[1::2]) == {shape}
-    assert given or "leader" in shapes[::2]
+    assert set(shapes[::2]) == {shape}
+    assert given or "leader" in shapes[1::2]
