@@ -22,6 +22,7 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose
+from splitbrain.harness.run.compose import ignore_proxies
 from splitbrain.harness.run.trial.trial import Finding, Outcome, run_trial
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
@@ -59,6 +60,7 @@ def try_command(
     terminal = Terminal(json)
     heal_before(terminal)
     enter_namespace(environment)
+    ignore_proxies()
     kind = SYSTEMS.find(system)
     if not json:
         terminal.lines([f"{kind.name} with {len(test.nodes)} nodes, {test.workload}, environment {environment}"])

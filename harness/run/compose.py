@@ -31,7 +31,7 @@ def run_test(
     Raises `UsageError` if the system cannot run in that environment. `local` needs a process in a private namespace.
     """
     if test.environment != SimEnvironment.name:
-        os.environ |= dict.fromkeys(("no_proxy", "NO_PROXY"), "*")  # for clients: nodes are never behind a proxy
+        ignore_proxies()
     # libfaketime does not touch the monotonic clock, so nodes must use the other one to be affected.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
     kind = SYSTEMS.find(test.system)
@@ -44,3 +44,8 @@ def run_test(
     environment = choose.make(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)
+
+
+def ignore_proxies() -> None:
+    """Let clients connect directly: nodes are never behind a proxy."""
+    os.environ |= dict.fromkeys(("no_proxy", "NO_PROXY"), "*")
