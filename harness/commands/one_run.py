@@ -18,7 +18,6 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere
 from splitbrain.harness.heal import heal
 from splitbrain.harness.ledger import state_directory
-from splitbrain.harness.report.errors import error_shares
 from splitbrain.harness.report.text import render, sentence
 from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
@@ -85,10 +84,7 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
     """Print the results, and save their reports in the run directory."""
     text = write_reports(test, results, directory, terminal)
     if terminal.json:
-        errors = msgspec.to_builtins(error_shares(directory.history))
-        terminal.document(
-            {"run": str(directory.path), "tested": test.tested, "errors": errors, **msgspec.to_builtins(results)}
-        )
+        terminal.document({"run": str(directory.path), **msgspec.to_builtins(results)})
     else:
         *body, _ = text.split("\n")
         terminal.lines(body)

@@ -24,8 +24,9 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.specs import is_skipped
+from splitbrain.harness.run.client_errors import ErrorShare, error_shares
 from splitbrain.harness.run.exits import Exit, unexplained
-from splitbrain.harness.run.oversight import served_before
+from splitbrain.harness.run.oversight import never_served, served_before
 from splitbrain.harness.run.stalls import first_stall
 from splitbrain.harness.run.violation import (
     AnyViolation,
@@ -114,6 +115,8 @@ class Results(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     system_version: str = ""
     lines: Mapping[str, int] = {}
+    tested: str = ""
+    errors: Sequence[ErrorShare] = ()
     began_ns: int | None = None
 
 
@@ -140,11 +143,14 @@ def judge(
     # The reason is that of the first check with the merged verdict; but what aborted the run comes before everything.
     first = [checks["recovery"]] if findings.failure is not None else []
     reason = next(check.reason for check in (*first, *checks.values()) if check.verdict == verdict)
+    operations = count_operations(events)
     return Results(
         verdict=verdict,
         reason=reason,
         checks=checks,
-        operations=count_operations(events),
+        operations=operations,
+        errors=error_shares(events, operations["total"]),
+        tested=test.tested,
         faults=faults,
         skipped=findings.skipped,
         leader_changes=leader_changes,
@@ -210,6 +216,8 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
     if (findings.unrecovered or findings.unserved) and not served_before(events):
         problem = findings.unrecovered or f"{len(findings.unserved or ())} keys were not served"
         return Check(Verdict.UNKNOWN, f"the cluster never served a client before the first fault: {problem}")
+    if findings.unserved and not findings.unrecovered and (failed := never_served(events)):
+        return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; last error: {failed.error}")
     limit_s = test.recovery_limit_s
     if findings.unserved_meanwhile:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
+from itertools import takewhile
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Environment, Node
@@ -12,6 +14,7 @@ from splitbrain.harness.systems.client import is_answer
 from splitbrain.harness.systems.cluster import FOREGROUND
 
 _POLL_S = 1.0
+_ENOUGH_FAILURES = 10
 
 
 async def watch(environment: Environment) -> None:
@@ -52,3 +55,12 @@ def served_before(events: Sequence[Event]) -> bool:
     """Return whether any client got an answer before the first fault."""
     first = next((event.time for event in events if event.process == NEMESIS), None)
     return any(is_answer(event) and (first is None or event.time < first) for event in events)
+
+
+def never_served(events: Sequence[Event]) -> Event | None:
+    """Return a failure of a kind of operation that was never answered, and failed often before the first fault."""
+    answered = {event.f for event in events if is_answer(event)}
+    calm = takewhile(lambda event: event.process != NEMESIS, events)
+    failed = [event for event in calm if event.type != "invoke" and event.f not in answered]
+    counts = Counter(event.f for event in failed)
+    return next((event for event in reversed(failed) if counts[event.f] >= _ENOUGH_FAILURES), None)
