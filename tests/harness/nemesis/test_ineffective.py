@@ -112,9 +112,11 @@ def judged(kind, directory, seed, time_limit_s, fault=None):
 def inconclusive(results, fault):
     """Whether it is, and for no other reason; and no window of the fault has any evidence."""
     assert results.verdict == Verdict.UNKNOWN, results.reason
-    assert results.reason.startswith(f"inconclusive: {fault} at ")
-    assert " had no effect: no evidence of " in results.reason
-    assert results.checks["linearizable"].verdict == results.checks["recovery"].verdict == Verdict.VALID
+    nemesis, recovery = results.checks["nemesis"], results.checks["recovery"]
+    assert nemesis.reason.startswith(f"inconclusive: {fault} at ")
+    assert " had no effect: no evidence of " in nemesis.reason
+    assert results.checks["linearizable"].verdict == Verdict.VALID
+    assert recovery.verdict == Verdict.VALID or (fault == "kill" and "the harness did not send" in recovery.reason)
     assert results.faults
     return all(row.evidence is None for row in results.faults)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from urllib.request import Request, urlopen
 
 import pytest
@@ -14,6 +15,7 @@ from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create
+from splitbrain.harness.systems.redis import RedisClient
 from splitbrain.harness.test import Test
 
 SERVER = """
@@ -40,6 +42,7 @@ HTTPServer(("", int(sys.argv[1])), Register).serve_forever()
 """
 COMMANDS = {
     "follows the log of a daemon": "{server} daemon; exec tail -f /dev/null",
+    "starts Redis as a daemon": "redis-server --port {port} --protected-mode no --save '' --daemonize yes; sleep 600",
     "leaves a daemon behind": "{server} daemon",
     "leaves a background process behind": "{server} & sleep 1",
     "finds its port taken": "{python} -m http.server {port} & sleep 1; exec {server}",
@@ -61,6 +64,8 @@ class Memory(System):
         return ["sh", "-c", COMMANDS[self.tuning["command"]].format(server=server, python=node.python, port=node.port)]
 
     def client(self, node, nodes):
+        if "Redis" in self.tuning["command"]:
+            return RedisClient(node, reads_here=True)
         return Client(f"http://{node.address}:{node.port}")
 
 
@@ -135,3 +140,10 @@ def test_a_node_that_somebody_else_has_killed_is_not_the_fault_of_the_system(tmp
 def test_a_node_that_fails_by_itself_is(tmp_path):
     results = results_of(LocalEnvironment, "fails by itself", "none", tmp_path)
     assert results.checks["recovery"].verdict == Verdict.INVALID
+
+
+@pytest.mark.local
+@pytest.mark.skipif(not shutil.which("redis-server"), reason="Redis is not installed")
+def test_a_kill_reaches_a_redis_that_has_daemonized(tmp_path):
+    results = results_of(LocalEnvironment, "starts Redis as a daemon", "kill:interval=4", tmp_path)
+    assert results.checks["linearizable"].verdict == Verdict.INVALID, "it has lost what it knew"

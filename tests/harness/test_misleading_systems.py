@@ -1,0 +1,63 @@
+"""Whole runs of systems that invite a wrong verdict."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.environments import namespace
+from sweeps import sweep
+
+ADAPTER = Path(__file__).with_name("misleading.py")
+TYPO = r"AttributeError: .*conection.*misleading.py:\d+"
+CASES = [
+    ("Racy", "--workload cas-register", "invalid", "pairs of updates overlapped"),
+    ("TypoInRead", "--time-limit 600", "unknown", f"calls of `read` .*{TYPO}"),
+    ("Typos", "--time-limit 600", "unknown", f"calls of clients .*{TYPO}"),
+    ("Racy", "--workload counter", "invalid", "not linearizable"),
+    ("Blocking", "--workload cas-register --nodes 3", "invalid", "blocks it: `cas`"),
+    ("BlockingLater", "--workload cas-register --concurrency 12", "invalid", "blocks it: `cas`"),
+    ("WithoutTimeout", "--nemesis pause --interval 3", "valid", "x pause"),
+    ("Revisions", "", "valid", "witness replayed"),
+]
+
+
+@pytest.fixture
+def splitbrain(tmp_path):
+    """Return a function that returns the JSON of a command on one node, behind a proxy that accepts no connection."""
+    if (reason := namespace.unavailable()) is not None:
+        pytest.skip(reason)
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))
+        env = os.environ | {"http_proxy": "http://{}:{}".format(*proxy.getsockname()), "no_proxy": ""}
+
+        def run(name, *words):
+            command = [sys.executable, "-m", "splitbrain", name, "--env", "local", "--nodes", "1", "--json", *words]
+            done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=200)
+            assert done.stdout, done.stderr
+            return json.loads(done.stdout)
+
+        yield run
+
+
+@pytest.mark.parametrize(("client", "options", "verdict", "words"), sweep(CASES, few=2))
+def test_the_verdict_is_right(splitbrain, client, options, verdict, words):
+    usual = ["--system", ADAPTER, "--nemesis", "none", "--time-limit", "5", "--seed", "1"]
+    results = splitbrain("run", *usual, "--tuning", f"client={client}", *options.split())
+    reasons = "\n".join(check["reason"] for check in results["checks"].values())
+    assert results["verdict"] == verdict, reasons
+    assert re.search(words, reasons), reasons
+    assert "misleading" in results["tested"]
+
+
+@pytest.mark.slow
+def test_a_trial_ignores_proxies_too(splitbrain):
+    steps = splitbrain("try", ADAPTER, "--tuning", "client=WithoutTimeout")["steps"]
+    assert {step["step"]: step["outcome"] for step in steps}["read"] == "right", steps
