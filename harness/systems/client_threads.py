@@ -10,6 +10,7 @@ All threads are daemons, since a call that hangs must not keep the harness from 
 from __future__ import annotations
 
 import asyncio
+import gc
 import threading
 import time
 from collections import Counter
@@ -27,6 +28,9 @@ _BLOCKED_S = 0.001
 
 _SURELY_BLOCKED_S = 0.015
 """A step of this length blocks even if its method awaits something else for longer."""
+
+_COLLECT_AFTER = 700
+"""Python's own threshold, which the command line raises. Clients without `close` hold sockets until collected."""
 
 _LEAST_BLOCKED = 3
 """How many calls of a method must have blocked before it is said to: one may have been held up by the machine."""
@@ -161,6 +165,8 @@ class ClientLoops:
     """Decides on which loop each client runs, and waits for the clients that are being closed."""
 
     def __init__(self) -> None:
+        self._thresholds = gc.get_threshold()
+        gc.set_threshold(_COLLECT_AFTER)
         self._shared = ClientLoop()
         self._calls: Counter[str] = Counter()
         self._blocked: dict[str, list[float]] = {}
@@ -219,3 +225,4 @@ class ClientLoops:
         await asyncio.wrap_future(waiting.submit(lambda: wait(closing, limit_s)))
         waiting.end()
         self._shared.end()
+        gc.set_threshold(*self._thresholds)
