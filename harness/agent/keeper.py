@@ -7,7 +7,7 @@ The keeper is a child subreaper (prctl(2)): the kernel makes it the parent of ea
 ended. So no process leaves the tree, whatever its session, its environment or its name. It ends when the tree is empty.
 
 It reads what to run from stdin, and answers on stdout that it runs, or why it does not. When the command ends, it adds
-to a file how, since the agent may be another one by then. Orphans that a signal has ended go to a second file.
+to a file how, since the agent may be another one by then. Orphans that a signal ends earlier go to a second file.
 
 It also bounds the node's log, which would otherwise fill the disk, above all after the harness was killed.
 """
@@ -85,7 +85,7 @@ def keep(record: str, orphans: str, command: list[str], variables: dict[str, str
             return
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)
-        if pid == child.pid or os.WIFSIGNALED(status):
+        if pid == child.pid or (os.WIFSIGNALED(status) and child.returncode is None):
             with open(record if pid == child.pid else orphans, "a", encoding="ascii") as ends:
                 ends.write(f"{pid} {os.waitstatus_to_exitcode(status)}\n")
 

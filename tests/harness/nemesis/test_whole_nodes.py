@@ -32,6 +32,7 @@ class Register(BaseHTTPRequestHandler):
     def do_PUT(self):
         values[self.path] = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.answer(None)
+        if values[self.path] > 3: open("served", "w").close()
     def answer(self, value):
         self.send_response(200)
         self.end_headers()
@@ -46,8 +47,8 @@ COMMANDS = {
     "leaves a daemon behind": "{server} daemon",
     "leaves a background process behind": "{server} & sleep 1",
     "finds its port taken": "{python} -m http.server {port} & sleep 1; exec {server}",
-    "is killed by somebody else": "{server} & sleep 2; kill -9 $! $$",
-    "fails by itself": "{server} & sleep 2; kill $!; kill -ABRT $$",
+    "is killed by somebody else": "{server} & {served}; kill -9 $! $$",
+    "fails by itself": "{server} & {served}; kill $!; kill -ABRT $$",
 }
 
 
@@ -61,7 +62,8 @@ class Memory(System):
 
     def command(self, node, nodes):
         server = f"{node.python} server.py {node.port}"
-        return ["sh", "-c", COMMANDS[self.tuning["command"]].format(server=server, python=node.python, port=node.port)]
+        script, served = COMMANDS[self.tuning["command"]], "until [ -e served ]; do sleep 0.1; done"
+        return ["sh", "-c", script.format(server=server, served=served, python=node.python, port=node.port)]
 
     def client(self, node, nodes):
         if "Redis" in self.tuning["command"]:
