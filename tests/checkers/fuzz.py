@@ -6,9 +6,10 @@ one state; of up to four keys with text, checked separately; and of all other mo
 a versioned register whose replies were partly falsified; and of what workloads test, with unique values and a plainer
 model as the oracle. Each is written as events with times that are equal, missing or out of order, and read again.
 
-The search, the register engine, the versions engine, the rules and the choice of `auto` must agree with the oracle,
+Both searches, the register engine, the versions engine, the rules and the choice of `auto` must agree with the oracle,
 witnesses must replay, and cores must be refuted. One history in ten is checked as a whole: nothing may be unknown, and
-the oracle must refute the window. The first mismatch is printed with its seed.
+the oracle must refute the window. The first mismatch is printed with its seed. With `--thorough N`, all that is done for
+one history in N, and the others are only decided by `auto`, which is several times faster.
 """
 
 import argparse
@@ -17,6 +18,7 @@ import sys
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -60,13 +62,14 @@ def main() -> int:
     options.add_argument("--count", type=int, default=1_000_000)
     options.add_argument("--seed", type=int, default=0)
     options.add_argument("--size", type=int, default=12)
+    options.add_argument("--thorough", type=int, default=1)
     options.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     given = options.parse_args()
     end = given.seed + given.count
     done: Counter[str] = Counter()
     with TemporaryDirectory() as folder, ProcessPoolExecutor(given.jobs) as pool:
         batches = [(start, min(start + BATCH, end), given.size, folder) for start in range(given.seed, end, BATCH)]
-        for count, mistake in pool.map(judged, batches):
+        for count, mistake in pool.map(partial(judged, thorough=given.thorough), batches):
             done.update(count)
             if mistake:
                 print(mistake)
@@ -79,7 +82,7 @@ def main() -> int:
     return 0
 
 
-def judged(batch: tuple[int, int, int, str]) -> tuple[Counter[str], str]:
+def judged(batch: tuple[int, int, int, str], thorough: int = 1) -> tuple[Counter[str], str]:
     """Return how many histories there were and which engines decided them, and the first mistake."""
     start, end, size, folder = batch
     loops = compiled() or interpreted()
@@ -88,11 +91,15 @@ def judged(batch: tuple[int, int, int, str]) -> tuple[Counter[str], str]:
     for seed in range(start, end):
         random = Random(seed)
         history, model = made(random, seed, size)
-        history, mistake = read_again(random, history, path)
-        mistake = mistake or judged_wrongly(history, model, loops, count)
-        if not mistake and seed % 10 == 0:
-            mistake = checked_wrongly(history, model)
-            count["checked"] += 1
+        if random.randrange(thorough):
+            mistake = decided_wrongly(history, model)
+        else:
+            history, mistake = read_again(random, history, path)
+            mistake = mistake or judged_wrongly(history, model, loops, count)
+            count["by all engines"] += 1
+            if not mistake and not random.randrange(10):
+                mistake = checked_wrongly(history, model)
+                count["checked"] += 1
         if mistake:
             return count, "\n  ".join([f"seed {seed}, {model.name}: {mistake}", *map(str, history)])
         count["histories"] += 1
@@ -118,6 +125,17 @@ def made(random: Random, seed: int, size: int) -> tuple[History, Model]:
     return register_history(random, count, unique=seed % 2 == 1, blind_cas=seed % 4 < 2), CAS
 
 
+def decided_wrongly(history: History, model: Model) -> str:
+    """Return what the engine of `auto` said that brute force denies, or ""."""
+    for part, decision in KeyDecisions(history, model, "auto", Meter(Budget())):
+        operations = [operation for operation in part if model.is_relevant(operation)]
+        if mistake := wrong(
+            decision, part, operations, model, is_linearizable(operations, PLAIN.get(model.name, model))
+        ):
+            return mistake
+    return ""
+
+
 def judged_wrongly(history: History, model: Model, loops: Loops, count: Counter[str]) -> str:
     """Return what an engine said that brute force denies, or ""."""
     if model.name == "kv":
@@ -130,13 +148,15 @@ def judged_wrongly(history: History, model: Model, loops: Loops, count: Counter[
     mistake = wrong_rules(operations, model, linearizable, count)
     if mistake:
         return mistake
-    for engine in ("search", "auto"):
+    for engine in ("search", "auto", "reference"):
         decision = decide(history, model, engine, Meter(Budget()))
         count[f"{engine}: {decision.engine}"] += 1
         mistake = wrong(decision, history, operations, model, linearizable)
         if mistake:
             return f"{engine}: {mistake}"
-        answer = KeyDecisions(history, model, engine, Meter(Budget())).answer
+        answer = (
+            decision.answer if engine == "reference" else KeyDecisions(history, model, engine, Meter(Budget())).answer
+        )
         if operations and (answer is Answer.LINEARIZED) != linearizable:
             return f"{engine}: the answer is {answer}"
     return wrong_register(operations, linearizable, loops, count) if model is CAS else ""
@@ -144,7 +164,7 @@ def judged_wrongly(history: History, model: Model, loops: Loops, count: Counter[
 
 def judged_wrongly_by_key(history: History, model: Model, count: Counter[str]) -> str:
     """Return the same for every key, including those after a refuted one, and for the overall answer."""
-    for engine in ("search", "auto"):
+    for engine in ("search", "auto", "reference"):
         linearizable = []
         for part, decision in KeyDecisions(history, model, engine, Meter(Budget())):
             operations = [operation for operation in part if model.is_relevant(operation)]
