@@ -109,6 +109,9 @@ class Reader:
             if kind == "begun":
                 self._pieces = [piece[match.start() :]]
                 break
+            if kind == "atom" and len(stack) > self._base and not self._prefixes:  # most tokens are
+                stack[-1][1].append(atom(match[0]))
+                continue
             self._take(kind, match[0])
             if len(stack) == self._base:
                 self.stop = match.end()

@@ -124,7 +124,7 @@ class Fields:
         self.names = {role: role for role in roles if role in new and role not in taken} | self.names
         for role, pattern in (*zip(roles, roles, strict=True), *aliases.items()) if aliases else ():
             fitting = [name for name in new if name not in self.names.values() and is_called(name, pattern)]
-            if len(fitting) == 1:
+            if len(fitting) == 1 and (role != "time" or stamp(record[fitting[0]]) is not None):
                 self.names.setdefault(role, fitting[0])
 
     def _ignore(self, record: Record, line: int, event: Event) -> None:

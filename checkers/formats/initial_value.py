@@ -1,7 +1,6 @@
 """The option `--init` of `splitbrain check`: an initial value in JSON or EDN, in terms of a model and a history."""
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -21,8 +20,7 @@ EDN_BEGINS = (":", "{", "[", "(", "#")
 LONGEST_NUMBER = 19
 
 
-@dataclass(frozen=True)
-class InitialValue:
+class InitialValue(msgspec.Struct, frozen=True):
     """The initial value as it was given: its text and its value."""
 
     text: str = "null"

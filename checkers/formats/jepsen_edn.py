@@ -113,7 +113,8 @@ def _index(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - the history says what
 
 
 def _time(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - the history says what a time is
-    return _date(form.get(TIME, MISSING))
+    time = form.get(TIME, MISSING)
+    return time if type(time) is int else _date(time)
 
 
 def name(form: object) -> str:

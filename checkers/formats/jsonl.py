@@ -160,15 +160,15 @@ class _AnyDecoder(_Decoder):
         events = fields.events(found, number)
         known = len(fields.seen) + len(fields.ignored)
         if fields.are_operations is False and not fields.given and known != self._known:
-            self._known, self._typed = known, msgspec.json.Decoder(_line_with(fields))
+            self._known, self._typed = known, msgspec.json.Decoder(_line_with(fields, type(found.get("time")) is str))
         return events
 
 
-def _line_with(fields: Fields) -> type[Line]:
+def _line_with(fields: Fields, has_dates: bool) -> type[Line]:
     """Return the type of lines that have only the fields that were seen so far."""
-    renamed = {role: name for role, name in fields.names.items() if name != role}
+    renamed = {role: name for role, name in fields.names.items() if name != role or (role == "time" and has_dates)}
     ours = [
-        (one.name, one.type, msgspec.field(name=renamed[one.name], default=one.default))
+        (one.name, Any if one.name == "time" else one.type, msgspec.field(name=renamed[one.name], default=one.default))
         for one in (msgspec.structs.fields(Line) if renamed else ())
         if one.name in renamed
     ]

@@ -4,8 +4,9 @@ A file leaves some of this open. Where the verdict depends on it, the user is as
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Meter
@@ -28,7 +29,7 @@ OLDER_DATA = "if there was data before the history began, use --init unknown, or
 UNORDERED = "only the order is wrong; if the queue promises none, use --model unordered-queue"
 
 
-class Judged(NamedTuple):
+class Judged(Struct, frozen=True):
     """A result and the name of its model. `parts` are the results that it is made of, each with its own model."""
 
     name: str
@@ -37,8 +38,7 @@ class Judged(NamedTuple):
     hint: str = ""
 
 
-@dataclass(frozen=True)
-class ModelCheck:
+class ModelCheck(Struct, frozen=True):
     """How to check what was read. `counted`: versions are known to count the updates of each key."""
 
     reading: formats.Reading
@@ -60,10 +60,10 @@ class ModelCheck:
             is_ignored = judged.name not in WITH_VERSIONS and any(
                 one.version is not None for one in history.columns.examples
             )
-            return judged._replace(hint=f"model {judged.name} ignores the versions in replies" if is_ignored else "")
+            return replace(judged, hint=f"model {judged.name} ignores the versions in replies" if is_ignored else "")
         if doubt := self.reading.doubt or self._about_argument(judged.result.violation.blocked, name):
             raise ModelError(doubt)
-        return judged._replace(hint="; ".join(self._hints(judged.result.violation, name)))
+        return replace(judged, hint="; ".join(self._hints(judged.result.violation, name)))
 
     def _in_either_order(self, judged: Judged, name: str) -> Judged:
         """Return the result by lines, unless times contradict them and lead to another one."""

@@ -7,8 +7,6 @@ the other, are not; nor is a log that gets both events of an operation when it e
 from array import array
 from collections.abc import Iterator
 from enum import Enum, auto
-from itertools import islice
-from operator import le
 
 from splitbrain.checkers.history.operation import MISSING, HistoryError
 from splitbrain.checkers.history.recording import INFO, TYPE, Pairs, Recording
@@ -28,7 +26,7 @@ class Disorder(Enum):
 def disorder(recording: Recording, pairs: Pairs) -> Disorder:
     """Return how times contradict the lines. They do not if any is missing, or an operation ends before it begins."""
     time = recording.time
-    if all(map(le, time, islice(time, 1, None))) or _problem(recording, pairs):
+    if recording.is_chronological() or _problem(recording, pairs):
         return Disorder.NONE
     found, process = Disorder.NONE, recording.process
     last_of = {process[number]: number for number in _numbers(pairs)}

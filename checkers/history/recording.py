@@ -8,7 +8,7 @@ from array import array
 from collections.abc import Iterable, Sequence
 from copy import copy
 from itertools import islice
-from operator import lt
+from operator import le, lt
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
@@ -103,8 +103,8 @@ class Recording:
         number, kind = self.names, TYPES
         codes = [number[f] << TYPE_BITS | kind[type_] for f, type_ in zip(names, types, strict=True)]
         self.code.extend(array("i", codes))
-        self.process.extend(array("i", [self.processes[process] for process in processes]))
-        self.line.extend(lines)
+        self.process.fromlist([*map(self.processes.__getitem__, processes)])
+        self.line.fromlist(list(lines))
         self._add_values(lines, events, types, processes)
         self._add_keys(lines, events, before)
         self._add_indexes(lines, events, before)
@@ -155,7 +155,7 @@ class Recording:
     def _add_keys(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         keys = [event.key for event in events]
         if self.key is None:
-            if not any(key is not None for key in keys):
+            if set(map(type, keys)) <= {NoneType}:
                 return
             self._key_number(None, 0)
             self.key = array("i", [0]) * before
@@ -191,7 +191,7 @@ class Recording:
             self.index = array("q", [line - 1 for line in self.line[:before]])
         self._note_order(indexes)
         try:
-            self.index.extend(indexes)
+            self.index.fromlist(indexes)
         except OverflowError:
             line, index = next((line, i) for line, i in zip(lines, indexes, strict=True) if abs(i) >> 63)
             raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
@@ -225,14 +225,14 @@ class Recording:
         """Add the fields that only some completions have."""
         versions, errors = [event.version for event in events], [event.error for event in events]
         actuals = [event.actual for event in events]
-        if None in versions or None in errors or None in actuals:
+        count = len(versions)
+        if any(column.count(UNSET) < count and None in column for column in (versions, errors, actuals)):
             versions = [UNSET if version is None else version for version in versions]
             errors = [UNSET if error is None else error for error in errors]
             if any(event.actual is None and event.type == "invoke" for event in events):  # every field is written
                 actuals = [UNSET if actual is None else actual for actual in actuals]
         if not (VERSIONS.issuperset(map(type, versions)) and ERRORS.issuperset(map(type, errors))):
             self._refuse(lines, events)
-        count = len(versions)
         if self.version is not None or versions.count(UNSET) < count:
             found = [NO_VERSION if version is UNSET else version for version in versions]
             self.version = self._spread(self.version, "q", NO_VERSION, before)
@@ -395,10 +395,13 @@ class Recording:
         """Return the key of an event."""
         return None if self.key is None else self.key_values[self.key[number]]
 
+    def is_chronological(self) -> bool:
+        return all(map(le, self.time, islice(self.time, 1, None)))
+
     def disorder(self) -> str:
         """Return a note about times that run backwards, or "" if there is none to make."""
         latest, worst, count = -1 << 63, 0, 0
-        for time in self.time:
+        for time in () if self.is_chronological() else self.time:
             if time == MISSING:
                 continue
             if time >= latest:

@@ -4,10 +4,11 @@ import re
 from array import array
 from collections.abc import Sequence
 from datetime import datetime
-from math import isfinite
+from functools import cache, lru_cache
 
 from splitbrain.checkers.history.operation import MISSING
 
+NUMBERS = (int, float)
 LATEST = 1 << 62
 NS_A_SECOND = 10**9
 DATE = r"(?a)(\d{4}-?\d\d-?\d\d[Tt ]\d\d:?\d\d:?\d\d)(?:[.,](\d+))? ?([Zz]|UTC|[+-]\d\d(?::?\d\d)?)?"
@@ -21,27 +22,34 @@ def stamp(time: object) -> float | None:
         return MISSING
     if isinstance(time, str):
         time = _parsed(time)
-    if not isinstance(time, int | float) or type(time) is bool:
+    if not isinstance(time, NUMBERS) or type(time) is bool:
         return None
-    if abs(time) >= LATEST or not isfinite(time):
+    if not abs(time) < LATEST:  # nor is NaN
         return MISSING
     return time if time % 1 else int(time)
 
 
 def _parsed(text: str) -> float | None:
     """Return the number in a text, or a date as nanoseconds since 1970. A date without a zone is in UTC."""
-    if date := re.fullmatch(DATE, text):
-        return _since_epoch(*date.groups(""))
+    if date := _date_pattern().fullmatch(text):
+        whole, fraction, zone = date.groups("")
+        seconds = _since_epoch(whole, zone)  # datetime would drop the nanoseconds
+        return None if seconds is None else seconds * NS_A_SECOND + int(fraction[:9].ljust(9, "0"))
     number = re.fullmatch(NUMBER, text)
     return None if number is None else float(text) if number[1] else int(text)
 
 
-def _since_epoch(whole: str, fraction: str, zone: str) -> int | None:
+@cache
+def _date_pattern() -> re.Pattern[str]:
+    return re.compile(DATE)
+
+
+@lru_cache(maxsize=256)
+def _since_epoch(whole: str, zone: str) -> int | None:
     try:
-        seconds = datetime.fromisoformat(whole + (zone if zone.startswith(("+", "-")) else "Z")).timestamp()
+        return int(datetime.fromisoformat(whole + (zone if zone.startswith(("+", "-")) else "Z")).timestamp())
     except ValueError:
         return None
-    return int(seconds) * NS_A_SECOND + int(fraction[:9].ljust(9, "0"))  # datetime would drop the nanoseconds
 
 
 def in_nanoseconds(times: Sequence[float]) -> "array[int]":

@@ -8,11 +8,12 @@ import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated, Literal, TypeVar
 
 from click.exceptions import Exit
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from splitbrain import checkers
 from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
@@ -34,8 +35,7 @@ MOST_NESTING = 10_000
 SPLIT = "values were read as [key value] and keys checked separately; use --keyed no to keep values whole"
 
 
-@dataclass(frozen=True)
-class FileCheck:
+class FileCheck(Struct, frozen=True):
     """A file, and how to check it."""
 
     path: Path
@@ -50,8 +50,7 @@ class FileCheck:
     picture: bool
 
 
-@dataclass(frozen=True)
-class UnfinishedOperation:
+class UnfinishedOperation(Struct, frozen=True):
     """An operation that never returned, and whether it must, may or cannot have happened."""
 
     operation: str
@@ -59,8 +58,7 @@ class UnfinishedOperation:
     line: int
 
 
-@dataclass(frozen=True)
-class Checked:
+class Checked(Struct, frozen=True):
     """The result of one file, as text, since models cannot be sent between processes.
 
     `model` is None if none could be guessed, `unfinished` if nobody asked. `notes` say how the file was read, by
