@@ -8,8 +8,8 @@ model as the oracle. Each is written as events with times that are equal, missin
 
 Both searches, the register engine, the versions engine, the rules and the choice of `auto` must agree with the oracle,
 witnesses must replay, and cores must be refuted. One history in ten is checked as a whole: nothing may be unknown, and
-the oracle must refute the window. The first mismatch is printed with its seed. With `--thorough N`, all that is done for
-one history in N, and the others are only decided by `auto`, which is several times faster.
+the oracle must refute the window. The first mismatch is printed with its seed. With `--thorough N`, all that is done
+for one history in N, and the others are only decided by `auto`, which is several times faster.
 """
 
 import argparse

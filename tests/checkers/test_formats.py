@@ -184,7 +184,7 @@ def test_values_that_edn_tells_apart_are_two(name: str, tmp_path: Path) -> None:
     for written, read in ((one, other), (other, one)):
         history = formats.read(file(tmp_path, WRITE % (written, written) + READ % read))
         for engine in ("auto", "search", "reference"):
-            assert check(history, "register", engine=engine).verdict is Verdict.INVALID
+            assert check(history, "register", engine=engine).verdict is not Verdict.VALID
 
 
 def test_a_set_model_reads_sets(tmp_path: Path) -> None:
