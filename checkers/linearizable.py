@@ -26,6 +26,7 @@ from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.drains import reordered
 from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, keeps_keys, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
+from splitbrain.checkers.models.transactions import has_isolation_levels
 from splitbrain.checkers.result import Result, Verdict, Violation, merge
 
 MOST_PROBED = 5
@@ -43,12 +44,15 @@ def check(
     all_keys: bool = False,
     clock: Clock = MONOTONIC,
     meter: Meter | None = None,
+    isolation: str | None = None,
 ) -> Result:
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
     Keys are checked separately if the model allows it, the smallest first. The first violation ends the check unless
     `all_keys`. The budget applies to the whole check. A `meter` that is already running replaces budget and clock, so
     that reading the history counts as well. Events are ordered as by `History.of_events`.
+
+    Transactions of `list-append` and `rw-register` are judged by an `isolation` level, by default strict-serializable.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """
@@ -59,6 +63,13 @@ def check(
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a Model of your own")
     meter = meter or Meter(budget, clock)
     recorded = history = _as_history(history)
+    if has_isolation_levels(model) and engine == "auto":
+        from splitbrain.checkers.transactions.decide import check_isolation
+
+        return check_isolation(history, model.name, isolation, meter)
+    if isolation is not None:
+        what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
+        raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
     if is_ours(model.step):
         history = translated(history, model)
     model = guarded(model)

@@ -1,6 +1,6 @@
 """The result of a check: the verdict and its evidence."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
@@ -122,6 +122,12 @@ class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     call_rank: int
     return_rank: int | None = None
 
+    @property
+    def origin(self) -> str:
+        """Who called it, when, and on which line of its file."""
+        line = f", line {self.line}" if self.line else ""
+        return one_line(f"process {self.process}{'' if self.call_time is None else f', {self.when}'}{line}")
+
 
 class Step(msgspec.Struct, frozen=True):
     """A step of an order: the place of an operation in the window, and the state that it leaves."""
@@ -175,6 +181,80 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
         return len(self.window) + self.left_out
 
 
+class Dependency(msgspec.Struct, frozen=True):
+    """Why one transaction comes before another. `kind` is ww, wr or rw on a `key`, or else process or realtime."""
+
+    before: str
+    after: str
+    kind: str
+    key: Any
+    why: str
+
+
+class Case(msgspec.Struct, frozen=True):
+    """An order of some writes that no read shows, and the cycle that follows from it."""
+
+    supposing: str
+    cycle: Sequence[Dependency]
+
+
+class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly", tag_field="kind"):
+    """Transactions that rule out isolation levels, as plain data. T1 is the first that was called.
+
+    `rule` is the name of the anomaly, such as G2-item; the `title` adds what people call it. The proof is a `cycle`,
+    which may be known to be the `shortest`; or one for each of the `cases`; or, for a single wrong read, the sentence.
+    """
+
+    rule: str
+    shape: str = ""
+    title: str
+    sentence: str
+    rules_out: Sequence[str]
+    transactions: Mapping[str, WindowOperation]
+    cycle: Sequence[Dependency] = ()
+    shortest: bool = False
+    cases: Sequence[Case] = ()
+    cases_left_out: int = 0
+
+    @property
+    def window(self) -> list[WindowOperation]:
+        return list(self.transactions.values())
+
+    def table(self) -> str:
+        """Return the transactions, and a sentence for each edge."""
+        lines = [self.title + (f": a cycle of {len(self.cycle)} transactions" if self.cycle else "")]
+        lines += [f"    {name}: {one.text}   ({one.origin})" for name, one in self.transactions.items()]
+        lines += _edges(self.cycle) if self.cycle or self.cases else [f"    {self.sentence}"]
+        for case in self.cases:
+            lines += [f"  if {case.supposing}:", *_edges(case.cycle)]
+        return "\n".join([*lines, *([f"  ... {self.cases_left_out} more cases"] if self.cases_left_out else [])])
+
+
+class Isolation(msgspec.Struct, frozen=True, kw_only=True):
+    """The `level` that was asked about, the `strongest` that hold, and one anomaly of each name, the gravest first."""
+
+    model: str
+    level: str
+    strongest: Sequence[str]
+    undecided: Sequence[str]
+    anomalies: Sequence[IsolationAnomaly]
+
+    @property
+    def violation(self) -> IsolationAnomaly | None:
+        """The gravest anomaly that the level forbids."""
+        return next((one for one in self.anomalies if self.level in one.rules_out), None)
+
+    @property
+    def summary(self) -> str:
+        """The strongest levels, and the anomalies besides the violation."""
+        parts = [f"Strongest level{'s' * (len(self.strongest) > 1)}: {' and '.join(self.strongest) or 'none'}"]
+        if self.undecided:
+            parts.append(f"undecided: {', '.join(self.undecided)}")
+        if others := [one.title for one in self.anomalies if one is not self.violation]:
+            parts.append(f"{'also found' if self.violation else 'stronger ones are ruled out by'} {', '.join(others)}")
+        return "; ".join(parts)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Result:
     """The outcome of a check. `keys` has the result of each key if keys were checked separately.
@@ -182,6 +262,9 @@ class Result:
     `reason` is one sentence. `why` says why that `engine` decided. A valid result has a `witness`: a linearization that
     was replayed against the model. An invalid one has a `violation`. `relevant` are the operations that the model
     considered. An unknown one has a `question` if a reply is of a type that the model cannot have.
+
+    Transactions have an `anomaly` instead of a `violation`, and `isolation` says more. Their witness is the order of
+    commits, and the `schedule` has n where the operation at place n takes its snapshot, and ~n where it commits.
     """
 
     verdict: Verdict
@@ -196,6 +279,13 @@ class Result:
     relevant: Sequence[Operation] = field(default=(), repr=False)
     keys: Sequence["Result"] = field(default=(), repr=False)
     question: str = field(default="", repr=False)
+    isolation: Isolation | None = field(default=None, repr=False)
+    schedule: Sequence[int] = field(default=(), repr=False)
+
+    @property
+    def anomaly(self) -> IsolationAnomaly | None:
+        """What makes a history of transactions invalid."""
+        return None if self.isolation is None else self.isolation.violation
 
     @property
     def unfinished(self) -> list[Operation]:
@@ -209,9 +299,17 @@ class Result:
 
     def render(self) -> str:
         """Return everything there is to say, ending with the verdict and why in one line."""
+        if self.anomaly is not None:
+            return f"{self.anomaly.table()}\n{self.verdict}: {self.reason}"
         if self.violation is None:
             return f"{self.verdict}: {self.reason}"
         return f"{self.violation.table()}\n{self.verdict}: {self.violation.misfit}"
+
+
+def _edges(cycle: Sequence[Dependency]) -> list[str]:
+    arrows = [f"{edge.before} -{edge.kind}-> {edge.after}" for edge in cycle[:MOST_ROWS]]
+    lines = [f"    {arrow:<{max(map(len, arrows))}}  {edge.why}" for arrow, edge in zip(arrows, cycle, strict=False)]
+    return lines + ([f"    ... {len(cycle) - MOST_ROWS} more"] if len(cycle) > MOST_ROWS else [])
 
 
 def _table(violation: Violation, times: Times) -> list[str]:

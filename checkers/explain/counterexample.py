@@ -30,8 +30,8 @@ def counterexample(violation: Violation) -> Counterexample:
         sentence=violation.sentence,
         model=violation.judge.name,
         key=violation.key,
-        blocked=_of_window(violation.blocked, times),
-        window=[_of_window(one, times) for one in rows],
+        blocked=window_operation(violation.blocked, times),
+        window=[window_operation(one, times) for one in rows],
         left_out=left_out,
         shortest=violation.shortest,
         operations=len(violation.prefix),
@@ -42,7 +42,7 @@ def counterexample(violation: Violation) -> Counterexample:
     )
 
 
-def _of_window(operation: Operation, times: Times) -> WindowOperation:
+def window_operation(operation: Operation, times: Times) -> WindowOperation:
     one = operation
     values = {"actual": one.actual}
     if one.value is not None or one.f in UPDATES:

@@ -6,9 +6,10 @@ from textwrap import wrap
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.explain.counterexample import counterexample
+from splitbrain.checkers.explain.cycle_picture import cycle_svg
 from splitbrain.checkers.explain.picture import STYLE, WIDTH, Drawing, escape, picture
 from splitbrain.checkers.explain.value_graph import Edge, cycle, value_graph, with_writers
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.result import IsolationAnomaly, Violation
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -28,8 +29,10 @@ _MARKERS = "".join(
 )
 
 
-def svg(violation: Violation) -> str:
+def svg(violation: Violation | IsolationAnomaly) -> str:
     """Return the document."""
+    if isinstance(violation, IsolationAnomaly):
+        return cycle_svg(violation)
     head = wrap(violation.sentence, CHARACTERS)
     sentence = [_text(8, LINE * number, text, "verdict") for number, text in enumerate(head, 1)]
     drawings = [

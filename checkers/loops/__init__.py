@@ -1,9 +1,9 @@
 """The integer loops as plain Python, and the lists that they run on. `loops.machine_code` has them compiled."""
 
 from array import array
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, MutableSequence
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from splitbrain.checkers.loops import keyed, register_kernel, transitions
 from splitbrain.checkers.loops.memory import Memory
@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     Words = array[int]
 
 Functions = Mapping[str, Callable[..., Any]]
+Loop = TypeVar("Loop", bound=Callable[..., Any])
 
 
 class Loops:
@@ -23,6 +24,15 @@ class Loops:
     most_open = 1 << 30
     search: Functions = MappingProxyType({"insert": transitions.insert, "all_texts": keyed.all_texts})
     register: Functions = MappingProxyType(vars(register_kernel))
+
+    def of(self, loop: Loop) -> Loop:
+        """Return a function of this package that calls only others of its own module."""
+        return loop
+
+    def shared(self, values: Integers) -> MutableSequence[int]:
+        """Return the same array, not a copy, such that Python reads and writes single elements quickly."""
+        same: list[int] = values
+        return same
 
     def memory(self, sizes: Sizes) -> Memory:
         """Return the memory for a search."""

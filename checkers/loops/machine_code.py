@@ -6,18 +6,21 @@ Python calls on disk, so that only the first run waits for the compiler.
 """
 
 import os
+import sys
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, MutableSequence
+from functools import cache
 from itertools import accumulate
 from operator import mul
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import numba
 import numpy as np
 
 from splitbrain.checkers.loops import (
     Functions,
+    Loop,
     Loops,
     dominance,
     flat,
@@ -80,6 +83,11 @@ def _jit_search(name: str) -> Jit:
     return _cached if name in CALLED else njit(forceinline=True, no_cpython_wrapper=True)
 
 
+@cache
+def _compile_alone(module: str) -> Functions:
+    return _compile((sys.modules[module],), lambda _: numba.njit(cache=True))
+
+
 class Compiled(Loops):
     """The compiled loops, and numpy arrays of machine words for them."""
 
@@ -88,6 +96,12 @@ class Compiled(Loops):
     most_open = 62  # operations are bits of a 64-bit word
     search = _compile(SEARCH, _jit_search)
     register = _compile((register_kernel,), lambda _: _cached)
+
+    def of(self, loop: Loop) -> Loop:
+        return cast(Loop, _compile_alone(loop.__module__)[loop.__name__])
+
+    def shared(self, values: Integers) -> MutableSequence[int]:
+        return cast(MutableSequence[int], memoryview(values))
 
     def memory(self, sizes: Sizes) -> Memory:
         return FlatMemory(sizes)

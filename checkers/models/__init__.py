@@ -15,6 +15,7 @@ from splitbrain.checkers.models.queues import queue, stack
 from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
 from splitbrain.checkers.models.revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.sets import set_model
+from splitbrain.checkers.models.transactions import list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids
 from splitbrain.checkers.models.unordered_queue import unordered_queue
 
@@ -36,6 +37,7 @@ __all__ = [
     "guess",
     "kv",
     "kv_unsplit",
+    "list_append",
     "lock",
     "may_be_counts",
     "multi_register",
@@ -44,6 +46,7 @@ __all__ = [
     "queue",
     "register",
     "revision_register",
+    "rw_register",
     "saw_mismatch",
     "set_model",
     "stack",
@@ -70,6 +73,8 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "unordered-queue": unordered_queue,
     "unique-ids": unique_ids,
     "bank": bank,
+    "list-append": list_append,
+    "rw-register": rw_register,
 }
 
 

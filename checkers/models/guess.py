@@ -12,6 +12,7 @@ from splitbrain.checkers.history.values import Map
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
 from splitbrain.checkers.models.replies import DELETES, token_of
+from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 
 Kinds = Sequence[Operation]
 MODEL_HINT = "name one with --model"
@@ -25,6 +26,9 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     Versions that are known to count updates from 0, as in runs of the harness, are `counted`. Raises ModelError, which
     names the option to use, if several models fit or none does.
     """
+    operations = operations if isinstance(operations, History) else list(operations)
+    if has_appends(operations):
+        return LIST_APPEND
     kinds, shapes = _few(operations)
     names = {one.f for one in shapes}
     if not names:

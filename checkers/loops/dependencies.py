@@ -1,0 +1,242 @@
+"""What the reads of transactions reveal: reads that are wrong by themselves, and who depends on whom. O(n).
+
+A list shows all its earlier versions, so the longest read of a key is its version order (Kingsbury and Alvaro, "Elle",
+2020). A write that no read puts in order is *unordered*: an append that nobody saw, or any write of a register. It
+comes after the last known version of its key, and after all that read that version.
+"""
+
+from typing import NamedTuple
+
+from splitbrain.checkers.history.recording import FAIL, INFO, OK
+from splitbrain.checkers.loops.search_arrays import Integers
+
+WRITE, READ, UNANSWERED = range(3)
+WW, WR, RW, PROCESS, REALTIME, FREE = range(6)
+"""Kinds of edges. A FREE one is no dependency: it leaves a barrier, or leads from a snapshot to its commit."""
+FLAWS = 10
+GARBAGE, DUPLICATE, FUTURE, REORDERED, INCOMPATIBLE, ROLLED_BACK, ABORTED, INTERMEDIATE, TORN, INTERNAL = range(FLAWS)
+NONE = -1
+
+
+class Table(NamedTuple):
+    """Transactions in order of their calls, and their steps, both numbered from 0."""
+
+    are_lists: bool
+    keys: int
+    events: Integers  # t for the call of transaction t, ~t for its return
+    status: Integers
+    process: Integers
+    first_step: Integers  # of each transaction, and the end of the last
+    transaction: Integers  # of each step
+    action: Integers
+    key: Integers
+    first_value: Integers  # of each step, and the end of the last
+    values: Integers  # after `resolve`, a value that was read is the step that wrote it
+
+
+class Versions(NamedTuple):
+    """What is inferred from a table. Everything begins as NONE."""
+
+    previous: Integers  # for each step: the write of its transaction to its key before it,
+    final: Integers  # and the last one
+    seen: Integers  # for each read: how many of its first values are other transactions' versions
+    flawed: Integers  # 1 for a read that is wrong by itself
+    unordered: Integers  # 1 for a final write of a committed transaction that no read puts in order
+    longest: Integers  # for each key: the read that gives its version order
+    committed: Integers  # 1 for a transaction that was acknowledged, or of which something was read
+    flaw_read: Integers  # for each kind of flaw: the first read that has it,
+    flaw_other: Integers  # and the step that it contradicts; for GARBAGE, the position of the value
+
+
+class Dependencies(NamedTuple):
+    """Edges between steps. ~key is the barrier between a key's last readers and its unordered writes."""
+
+    before: Integers
+    after: Integers
+    kind: Integers
+
+
+def resolve(table: Table) -> tuple[int, int]:
+    """Replace each value that was read by the step that wrote it. Return two writes of one value, or NONE twice.
+
+    A transaction that failed may be repeated with the same values.
+    """
+    action, key, first, values = table.action, table.key, table.first_value, table.values
+    writers = {(NONE, NONE): NONE}
+    for step in range(len(action)):
+        if action[step] == WRITE:
+            written = key[step], values[first[step]]
+            if written not in writers or table.status[table.transaction[writers[written]]] == FAIL:
+                writers[written] = step
+            elif table.status[table.transaction[step]] != FAIL:
+                return writers[written], step
+    follower = [NONE] * len(action)  # what came next in the last list, which spares most of the hashing
+    for step in range(len(action)):
+        if action[step] == READ:
+            last = NONE
+            for place in range(first[step], first[step + 1]):
+                write = follower[last] if last != NONE else NONE
+                if write == NONE or values[first[write]] != values[place]:
+                    write = writers.get((key[step], values[place]), NONE)
+                    if last != NONE:
+                        follower[last] = write
+                values[place] = last = write
+    return NONE, NONE
+
+
+def link_own_writes(table: Table, versions: Versions) -> None:
+    latest = [NONE] * table.keys
+    for transaction in range(len(table.status)):
+        first, end = table.first_step[transaction], table.first_step[transaction + 1]
+        if table.status[transaction] == OK:
+            versions.committed[transaction] = 1
+        for step in range(first, end):
+            if latest[table.key[step]] >= first:
+                versions.previous[step] = latest[table.key[step]]
+            if table.action[step] == WRITE:
+                latest[table.key[step]] = step
+        for step in range(first, end):
+            if latest[table.key[step]] >= first:
+                versions.final[step] = latest[table.key[step]]
+
+
+def flag(versions: Versions, flaw: int, read: int, other: int) -> None:
+    versions.flawed[read] = 1
+    if versions.flaw_read[flaw] == NONE:
+        versions.flaw_read[flaw], versions.flaw_other[flaw] = read, other
+
+
+def find_internal(table: Table, versions: Versions) -> None:
+    """Flag the reads that do not end with what their own transaction had written."""
+    for read in range(len(table.action)):
+        if table.action[read] == READ:
+            own, place = versions.previous[read], table.first_value[read + 1] - 1
+            while own != NONE and place >= table.first_value[read] and table.values[place] == own:
+                own = versions.previous[own] if table.are_lists else NONE
+                place -= 1
+            if own != NONE:
+                flag(versions, INTERNAL, read, own)
+
+
+def examine_reads(table: Table, versions: Versions) -> None:
+    """Flag the reads of what cannot be read, and move what each saw of other transactions to its front."""
+    values, transaction, previous = table.values, table.transaction, versions.previous
+    read_by, missed_by = [NONE] * len(transaction), [NONE] * len(transaction)
+    for read in range(len(transaction)):
+        if table.action[read] != READ:
+            continue
+        first, seen, is_foreign = table.first_value[read], 0, True
+        for place in range(first, table.first_value[read + 1]):
+            write = values[place]
+            if write == NONE:
+                flag(versions, GARBAGE, read, place - first)
+                continue
+            if read_by[write] == read:
+                flag(versions, DUPLICATE, read, write)
+            elif table.status[transaction[write]] == FAIL:
+                flag(versions, ABORTED, read, write)
+            elif transaction[write] == transaction[read]:
+                is_foreign = False
+                if write > read:
+                    flag(versions, FUTURE, read, write)
+            elif missed_by[write] == read:
+                flag(versions, REORDERED, read, write)
+            elif table.are_lists and previous[write] != NONE and read_by[previous[write]] != read:
+                is_foreign, missed_by[previous[write]] = False, read
+                flag(versions, TORN, read, write)
+            elif is_foreign:
+                values[first + seen] = write
+                versions.committed[transaction[write]] = 1
+                seen += 1
+            read_by[write] = read
+        versions.seen[read] = seen
+        if seen and read_by[versions.final[values[first + seen - 1]]] != read:
+            flag(versions, INTERMEDIATE, read, values[first + seen - 1])
+
+
+def order_versions(table: Table, versions: Versions) -> None:
+    """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it."""
+    values, first, seen, longest = table.values, table.first_value, versions.seen, versions.longest
+    for step in range(len(seen)):
+        key = table.key[step]
+        if versions.final[step] == step:
+            versions.unordered[step] = versions.committed[table.transaction[step]]
+        elif table.are_lists and seen[step] > 0 and (longest[key] == NONE or seen[step] > seen[longest[key]]):
+            longest[key] = step
+    for read in range(len(seen) if table.are_lists else 0):
+        other = longest[table.key[read]]
+        for place in range(seen[read]):
+            mine, theirs = values[first[read] + place], values[first[other] + place]
+            if mine != theirs:
+                unsure = table.status[table.transaction[mine]], table.status[table.transaction[theirs]]
+                flag(versions, ROLLED_BACK if INFO in unsure else INCOMPATIBLE, read, other)
+                seen[read] = place
+                break
+            versions.unordered[mine] = NONE
+
+
+def depend(found: Dependencies, count: int, before: int, after: int, kind: int) -> int:
+    found.before[count], found.after[count], found.kind[count] = before, after, kind
+    return count + 1
+
+
+def of_reads(table: Table, versions: Versions, found: Dependencies, first_reader: Integers) -> int:
+    """Add the dependencies that reads show, and return their number.
+
+    `first_reader` gets, for each key, a read of its last known version whose transaction writes the key too. Through
+    the barrier, that one would come before itself.
+    """
+    values, first, seen, final = table.values, table.first_value, versions.seen, versions.final
+    count = 0
+    for read in range(len(seen)):
+        key = table.key[read]
+        longest = versions.longest[key]
+        known = 0 if longest == NONE else seen[longest]
+        for place in range(first[read] + 1, first[read] + known if read == longest else 0):
+            count = depend(found, count, values[place - 1], values[place], WW)
+        if seen[read] > 0:
+            count = depend(found, count, values[first[read] + seen[read] - 1], read, WR)
+        is_own = not table.are_lists and versions.previous[read] != NONE
+        if seen[read] == NONE or seen[read] > known or versions.flawed[read] == 1 or is_own:
+            continue
+        if seen[read] < known:
+            count = depend(found, count, read, values[first[longest] + seen[read]], RW)
+        elif final[read] == NONE:
+            count = depend(found, count, read, ~key, RW)
+        elif first_reader[key] == NONE:
+            first_reader[key] = read
+        else:
+            count = depend(found, count, read, final[first_reader[key]], RW)
+    return count
+
+
+def of_unordered(table: Table, versions: Versions, found: Dependencies, first_reader: Integers, count: int) -> int:
+    """Add what comes before each unordered write, and return the new number of dependencies."""
+    for write in range(len(table.key)):
+        if versions.unordered[write] == 1:
+            key = table.key[write]
+            longest = versions.longest[key]
+            count = depend(found, count, ~key, write, FREE)
+            if first_reader[key] != NONE:
+                count = depend(found, count, first_reader[key], write, RW)
+            if longest != NONE:
+                last = table.values[table.first_value[longest] + versions.seen[longest] - 1]
+                count = depend(found, count, last, write, WW)
+    return count
+
+
+def of_overwrites(table: Table, versions: Versions, found: Dependencies, count: int) -> int:
+    """Add that the readers of a register's value come before a transaction that read it too and then replaced it."""
+    first_reader = [NONE] * len(table.key)
+    reads = [read for read in range(len(table.key)) if versions.seen[read] == 1 and versions.flawed[read] != 1]
+    for read in reads:
+        version = table.values[table.first_value[read]]
+        if versions.final[read] != NONE and first_reader[version] == NONE:
+            first_reader[version] = read
+    for read in reads:
+        first = first_reader[table.values[table.first_value[read]]]
+        if first != NONE:
+            count = depend(found, count, read, versions.final[first], RW)
+            if versions.final[read] != NONE:
+                count = depend(found, count, first, versions.final[read], RW)
+    return count

@@ -1,0 +1,123 @@
+"""Transactions of lists and of registers, as in Elle: [[r, key, what was read], [append or w, key, value], ...].
+
+The models execute one transaction at a time, which is strict serializability. `checkers.transactions` decides that much
+faster than a search does, and weaker isolation levels too.
+"""
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from msgspec import UNSET
+
+from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.wording import shown
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State
+
+LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
+_ACTIONS = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
+Store = frozenset[tuple[State, Any]]
+
+
+class TransactionStep(NamedTuple):
+    """`action` is r, w or append. The value of a read is UNSET if it is not known."""
+
+    action: str
+    key: State
+    value: Any
+
+
+def list_append(initial: object = None) -> Model:
+    """Return transactions that read lists and append to them. No element may be appended to a key twice."""
+    _require_empty(LIST_APPEND, initial)
+    return Model(LIST_APPEND, frozenset(), _on_lists)
+
+
+def rw_register(initial: object = None) -> Model:
+    """Return transactions that read and write registers. No value may be written to a key twice."""
+    _require_empty(RW_REGISTER, initial)
+    return Model(RW_REGISTER, frozenset(), _on_registers)
+
+
+def _require_empty(name: str, initial: object) -> None:
+    if initial is not None:
+        raise ModelError(f"model {name} takes no initial value; begin the history with a transaction that writes it")
+
+
+def has_isolation_levels(model: Model) -> bool:
+    return model.step in (_on_lists, _on_registers)
+
+
+def has_appends(operations: Iterable[Operation]) -> bool:
+    """Return whether a transaction appends, before any operation whose value is no list of steps."""
+    for one in operations:
+        steps = (one.result or ()) if one.value is None else one.value
+        if not isinstance(steps, tuple | list) or not all(map(_action, steps)):
+            return False
+        if writes := {*map(_action, steps)} - {"r"}:
+            return "append" in writes
+    return False
+
+
+def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
+    """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
+    asked, answered = operation.value, operation.result
+    if operation.status != "ok":
+        steps = _parsed((answered or ()) if asked is None and operation.status == "fail" else asked, are_lists)
+        return [step._replace(value=UNSET) if step.action == "r" else step for step in steps]
+    steps = _parsed(asked if answered is None else answered, are_lists)
+    if answered is None and any(step.action == "r" and step.value in (None, UNSET) for step in steps):
+        raise ModelError("the transaction succeeded without a result; expected its steps, with what each read returned")
+    if asked is not None and _requested(_parsed(asked, are_lists)) != _requested(steps):
+        raise ModelError(f"{shown(asked)} was answered with {shown(answered)}; expected the same steps")
+    return [_as_list(step) if step.action == "r" else step for step in steps] if are_lists else steps
+
+
+def _action(step: object) -> str | None:
+    if not isinstance(step, tuple | list) or len(step) not in (2, 3):
+        return None
+    return _ACTIONS.get(str(step[0]).removeprefix(":"))
+
+
+def _parsed(steps: object, are_lists: bool) -> list[TransactionStep]:
+    write = "append" if are_lists else "w"
+    if not isinstance(steps, tuple):
+        raise ModelError(f'{shown(steps)} is no transaction; expected steps: [["r", key, null], ["{write}", key, 1]]')
+    found = []
+    for step in steps:
+        action = _action(step)
+        if action is None or (action != "r" and (action != write or len(step) == 2)):
+            raise ModelError(f'step {shown(step)}: expected ["r", key, result] or ["{write}", key, value]')
+        if action == "w" and step[2] is None:
+            raise ModelError(f"step {shown(step)} writes null, which a register holds at first; use multi-register")
+        found.append(TransactionStep(action, step[1], step[2] if len(step) == 3 else UNSET))
+    return found
+
+
+def _requested(steps: Iterable[TransactionStep]) -> list[object]:
+    return [step[:2] if step.action == "r" else step for step in steps]
+
+
+def _as_list(read: TransactionStep) -> TransactionStep:
+    if read.value is None:
+        return read._replace(value=())
+    if read.value is not UNSET and not isinstance(read.value, tuple):
+        raise ModelError(f"the read of {shown(read.key)} returned {shown(read.value)}; expected a list, or null")
+    return read
+
+
+def _on_lists(state: Store, operation: Operation) -> Store | Illegal:
+    return _executed(state, steps_of(operation, are_lists=True), ())
+
+
+def _on_registers(state: Store, operation: Operation) -> Store | Illegal:
+    return _executed(state, steps_of(operation, are_lists=False), None)
+
+
+def _executed(state: Store, steps: Iterable[TransactionStep], empty: object) -> Store | Illegal:
+    store = dict(state)
+    for action, key, value in steps:
+        if action != "r":
+            store[key] = value if action == "w" else (*store.get(key, ()), value)
+        elif value is not UNSET and value != store.get(key, empty):
+            return ILLEGAL
+    return frozenset(store.items())

@@ -1,0 +1,104 @@
+"""The isolation levels, each defined by the cycles that it forbids (Adya, 1999), and the names of cycles."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from splitbrain.checkers.loops.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
+from splitbrain.checkers.models.model import ModelError
+
+WriteOrder = tuple[int, int]
+"""Two steps that write one key, the earlier one first."""
+
+
+class Link(NamedTuple):
+    """An edge between two transactions, the steps that cause it, and the order of writes that it supposes, if any."""
+
+    before: int
+    after: int
+    kind: int
+    key: int = NONE
+    before_step: int = NONE
+    after_step: int = NONE
+    supposes: WriteOrder | None = None
+
+
+Cycle = Sequence[Link]
+
+
+class Level(NamedTuple):
+    """A level forbids cycles of dependencies up to `last_kind` (ww, wr, rw) and of its order in `time`.
+
+    With `snapshots`, it allows those that have two rw in a row.
+    """
+
+    name: str
+    last_kind: int = RW
+    time: int = NONE
+    snapshots: bool = False
+
+    def implies(self, other: "Level") -> bool:
+        allows_more = self.snapshots and not other.snapshots and other.last_kind == RW
+        return self.last_kind >= other.last_kind and self.time >= other.time and not allows_more
+
+    def forbids(self, cycle: Cycle) -> bool:
+        if self.snapshots and _has_adjacent_rw(cycle) and not _is_lost_update(cycle):
+            return False
+        return all(link.kind <= max(self.last_kind, self.time) for link in cycle)
+
+
+LEVELS = (
+    STRICT_SERIALIZABLE := Level("strict-serializable", time=REALTIME),
+    Level("strong-session-serializable", time=PROCESS),
+    Level("serializable"),
+    Level("strong-snapshot-isolation", time=REALTIME, snapshots=True),
+    SNAPSHOT_ISOLATION := Level("snapshot-isolation", snapshots=True),
+    READ_COMMITTED := Level("read-committed", WR),
+    READ_UNCOMMITTED := Level("read-uncommitted", WW),
+)
+"""Each stands before all that it implies."""
+
+CYCLES = ("G0", "G1c", "lost-update", "G-single", "G-nonadjacent", "G2-item")
+"""The gravest first."""
+
+
+def level_named(name: str) -> Level:
+    """Raises ModelError for an unknown name."""
+    for level in LEVELS:
+        if level.name == name:
+            return level
+    raise ModelError(f"no isolation level named {name!r}; there are {', '.join(level.name for level in LEVELS)}")
+
+
+def name_of(cycle: Cycle) -> str:
+    """Return Elle's name of a cycle, without `-process` or `-realtime`."""
+    kinds = [link.kind for link in cycle]
+    if RW not in kinds:
+        return "G1c" if WR in kinds else "G0"
+    if _is_lost_update(cycle):
+        return "lost-update"
+    if kinds.count(RW) == 1:
+        return "G-single"
+    return "G2-item" if _has_adjacent_rw(cycle) else "G-nonadjacent"
+
+
+def common_name(cycle: Cycle) -> str:
+    """Return what people call a cycle, or "" if it has no such name."""
+    kinds, name = sorted(link.kind for link in cycle), name_of(cycle)
+    if kinds == [WR, RW]:
+        return "non-repeatable read" if cycle[0].key == cycle[1].key else "read skew"
+    if kinds == [WR, WR, RW, RW] and name == "G-nonadjacent":
+        return "long fork"
+    if kinds[-1] > RW:
+        return "stale read" if name == "G-single" else ""
+    if kinds[0] == RW:
+        return "write skew"
+    return {"G0": "write cycle", "G1c": "circular information flow"}.get(name, "")
+
+
+def _has_adjacent_rw(cycle: Cycle) -> bool:
+    return any(link.kind == cycle[place - 1].kind == RW for place, link in enumerate(cycle))
+
+
+def _is_lost_update(cycle: Cycle) -> bool:
+    """Two rw on one key are one too: both write it, so whichever did so first, there is a ww beside one of them."""
+    return sorted(link.kind for link in cycle) in ([WW, RW], [RW, RW]) and cycle[0].key == cycle[1].key

@@ -1,0 +1,105 @@
+"""A history of transactions as a table of integers, and what its reads reveal."""
+
+from array import array
+
+from msgspec import UNSET
+
+from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.recording import TYPES, Numbers
+from splitbrain.checkers.history.wording import shown
+from splitbrain.checkers.loops import Loops, dependencies
+from splitbrain.checkers.loops.dependencies import FLAWS, NONE, READ, UNANSWERED, WRITE, Dependencies, Table, Versions
+from splitbrain.checkers.models.model import ModelError
+from splitbrain.checkers.models.transactions import TransactionStep, steps_of
+
+_WORDS_A_STEP = 40  # about what the table, the dependencies and one graph take
+_EDGES_A_STEP = 3
+
+
+def require_budget(meter: Meter, size: int = 0) -> None:
+    """Raise SpentError if time is over, or if so many more bytes are too many."""
+    if not (meter.spend(0, size) and meter.read_clock()):
+        raise SpentError(meter.exhausted)
+
+
+class Transactions:
+    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or SpentError."""
+
+    def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter) -> None:
+        self.history, self.loops = history, loops
+        self.table = table = _tabulated(history, are_lists, loops, meter)
+        require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
+        self._require_unique(*loops.of(dependencies.resolve)(table))
+        sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
+        self.versions = Versions(*(loops.filled(size, NONE) for size in sizes))
+        for infer in (
+            dependencies.link_own_writes,
+            dependencies.find_internal,
+            dependencies.examine_reads,
+            dependencies.order_versions,
+        ):
+            require_budget(meter)
+            loops.of(infer)(table, self.versions)
+        self.dependencies = self._dependencies()
+
+    def _dependencies(self) -> Dependencies:
+        loops, table, versions = self.loops, self.table, self.versions
+        found = Dependencies(*(loops.filled(_EDGES_A_STEP * len(table.key), 0) for _ in Dependencies._fields))
+        first_reader = loops.filled(table.keys, NONE)
+        count = loops.of(dependencies.of_reads)(table, versions, found, first_reader)
+        count = loops.of(dependencies.of_unordered)(table, versions, found, first_reader, count)
+        if not table.are_lists:
+            count = loops.of(dependencies.of_overwrites)(table, versions, found, count)
+        return Dependencies(*(column[:count] for column in found))
+
+    def _require_unique(self, first: int, second: int) -> None:
+        if first != NONE:
+            here, there = (self.history.where(self.operation(self.owner(step))) for step in (second, first))
+            _, key, value = self.step(second)
+            other = "" if self.table.are_lists else ", or use the model multi-register"
+            raise ModelError(
+                f"{here}: {shown(value)} is written to {shown(key)} twice, first at {there}, so no read tells the two "
+                f"apart; write each value to a key only once{other}"
+            )
+
+    def owner(self, step: int) -> int:
+        return int(self.table.transaction[step])
+
+    def operation(self, transaction: int) -> Operation:
+        return self.history.operations[transaction]
+
+    def steps(self, transaction: int) -> list[TransactionStep]:
+        """Return the steps as they were recorded."""
+        return steps_of(self.operation(transaction), self.table.are_lists)
+
+    def step(self, step: int) -> TransactionStep:
+        transaction = self.owner(step)
+        return self.steps(transaction)[int(step - self.table.first_step[transaction])]
+
+
+def _tabulated(history: History, are_lists: bool, loops: Loops, meter: Meter) -> Table:
+    status, process, transaction, action, key, values = (array("q") for _ in range(6))
+    first_step, first_value = array("q", [0]), array("q", [0])
+    processes, keys, numbers = Numbers(), Numbers(), Numbers()
+    for place, operation in enumerate(history):
+        require_budget(meter)
+        try:
+            steps = steps_of(operation, are_lists)
+        except ModelError as error:
+            raise ModelError(f"{history.where(operation)}: {error}") from None
+        for name, target, value in steps:
+            does = WRITE if name != "r" else UNANSWERED if value is UNSET else READ
+            if does == READ and are_lists:
+                values.extend(map(numbers.__getitem__, value))
+            elif does == WRITE or (does == READ and value is not None):
+                values.append(numbers[value])
+            transaction.append(place)
+            action.append(does)
+            key.append(keys[operation.key, target])
+            first_value.append(len(values))
+        status.append(TYPES[operation.status])
+        process.append(processes[operation.process])
+        first_step.append(len(key))
+    columns = history.columns.events, status, process, first_step, transaction, action, key, first_value, values
+    return Table(are_lists, len(keys), *map(loops.array, columns))
