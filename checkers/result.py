@@ -1,6 +1,6 @@
 """The result of a check: the verdict and its evidence."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
@@ -122,12 +122,6 @@ class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     call_rank: int
     return_rank: int | None = None
 
-    @property
-    def origin(self) -> str:
-        """Who called it, when, and on which line of its file."""
-        line = f", line {self.line}" if self.line else ""
-        return one_line(f"process {self.process}{'' if self.call_time is None else f', {self.when}'}{line}")
-
 
 class Step(msgspec.Struct, frozen=True):
     """A step of an order: the place of an operation in the window, and the state that it leaves."""
@@ -181,6 +175,19 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
         return len(self.window) + self.left_out
 
 
+class Transaction(WindowOperation, frozen=True, kw_only=True):
+    """An operation with the `name` that proofs call it by, T1 for the first of a history, and its `steps` as text."""
+
+    name: str
+    steps: str
+
+    @property
+    def origin(self) -> str:
+        """Who called it, when, and on which line of its file."""
+        line = f", line {self.line}" if self.line else ""
+        return one_line(f"process {self.process}{'' if self.call_time is None else f', {self.when}'}{line}")
+
+
 class Dependency(msgspec.Struct, frozen=True):
     """Why one transaction comes before another. `kind` is ww, wr or rw on a `key`, or else process or realtime."""
 
@@ -199,7 +206,7 @@ class Case(msgspec.Struct, frozen=True):
 
 
 class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly", tag_field="kind"):
-    """Transactions that rule out isolation levels, as plain data. T1 is the first that was called.
+    """Transactions that rule out isolation levels, as plain data.
 
     `rule` is the name of the anomaly, such as G2-item; the `title` adds what people call it. The proof is a `cycle`,
     which may be known to be the `shortest`; or one for each of the `cases`; or, for a single wrong read, the sentence.
@@ -210,20 +217,16 @@ class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly",
     title: str
     sentence: str
     rules_out: Sequence[str]
-    transactions: Mapping[str, WindowOperation]
+    window: Sequence[Transaction]
     cycle: Sequence[Dependency] = ()
     shortest: bool = False
     cases: Sequence[Case] = ()
     cases_left_out: int = 0
 
-    @property
-    def window(self) -> list[WindowOperation]:
-        return list(self.transactions.values())
-
     def table(self) -> str:
         """Return the transactions, and a sentence for each edge."""
         lines = [self.title + (f": a cycle of {len(self.cycle)} transactions" if self.cycle else "")]
-        lines += [f"    {name}: {one.text}   ({one.origin})" for name, one in self.transactions.items()]
+        lines += [f"    {one.name}: {one.steps}   ({one.origin})" for one in self.window]
         lines += _edges(self.cycle) if self.cycle or self.cases else [f"    {self.sentence}"]
         for case in self.cases:
             lines += [f"  if {case.supposing}:", *_edges(case.cycle)]

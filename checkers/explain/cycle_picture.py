@@ -23,7 +23,7 @@ def cycle_svg(anomaly: IsolationAnomaly) -> str:
             top += _LINE
             parts.append(_text(8, top, line, "verdict"))
         top += _LINE // 2 + 4
-        names = [edge.before for edge in cycle] or list(anomaly.transactions)
+        names = [edge.before for edge in cycle] or [one.name for one in anomaly.window]
         parts += _arrows(cycle[:MOST_ROWS], top, is_whole=len(cycle) <= MOST_ROWS)
         for name in names[:MOST_ROWS]:
             parts += _box(anomaly, name, top)
@@ -47,8 +47,8 @@ def _sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Dependency]
 def _box(anomaly: IsolationAnomaly, name: str, top: int) -> Iterator[str]:
     yield f'<rect class="transaction" x="{_LEFT}" y="{top}" width="{WIDTH - _LEFT - 8}" height="{_BOX}" rx="6"/>'
     yield _text(_LEFT + 12, top + 29, name, "name")
-    if (one := anomaly.transactions.get(name)) is not None:
-        yield _text(_ARROW + 88, top + 20, one.text)
+    if (one := next((one for one in anomaly.window if one.name == name), None)) is not None:
+        yield _text(_ARROW + 88, top + 20, one.steps)
         yield _text(_ARROW + 88, top + 38, one.origin, "minor")
 
 

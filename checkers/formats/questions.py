@@ -48,6 +48,7 @@ class ModelCheck(Struct, frozen=True):
     engine: str = "auto"
     all_keys: bool = False
     counted: bool = False
+    isolation: str | None = None
 
     def judged(self) -> Judged:
         """Return the result. Raises ModelError with a question."""
@@ -56,6 +57,8 @@ class ModelCheck(Struct, frozen=True):
         judged = self._in_either_order(self._of(history, name), name)
         if judged.result.question:
             raise ModelError(judged.result.question)
+        if judged.result.anomaly is not None and self.reading.doubt:
+            raise ModelError(self.reading.doubt)
         if judged.result.violation is None:
             is_ignored = judged.name not in WITH_VERSIONS and any(
                 one.version is not None for one in history.columns.examples
@@ -119,10 +122,17 @@ class ModelCheck(Struct, frozen=True):
 
     def _from(self, history: History, name: str, initial: object) -> Judged:
         engine, all_keys, meter = self.engine, self.all_keys, self.meter
-        if self.model == AUTO and not self.counted and _has_versions(history, name):
+        if self.model == AUTO and not (self.counted or self.isolation) and _has_versions(history, name):
             name, result = check_versions(history, initial, engine=engine, all_keys=all_keys, meter=meter)
         else:
-            result = check(history, models.get(name, initial), engine=engine, all_keys=all_keys, meter=meter)
+            result = check(
+                history,
+                models.get(name, initial),
+                engine=engine,
+                all_keys=all_keys,
+                meter=meter,
+                isolation=self.isolation,
+            )
         return Judged(name, result, ((result, models.get(name, initial)),))
 
     def _about_argument(self, read: Operation, name: str) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from splitbrain.checkers.explain.counterexample import window_operation
 from splitbrain.checkers.history.times import Times, TimeSpan
@@ -17,7 +17,7 @@ from splitbrain.checkers.loops import dependencies
 from splitbrain.checkers.loops.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep
-from splitbrain.checkers.result import MOST_ROWS, Case, Dependency, IsolationAnomaly
+from splitbrain.checkers.result import MOST_ROWS, Case, Dependency, IsolationAnomaly, Transaction
 from splitbrain.checkers.transactions import levels
 from splitbrain.checkers.transactions.levels import CYCLES, LEVELS, Cycle, Level, Link, WriteOrder
 from splitbrain.checkers.transactions.table import Transactions
@@ -102,10 +102,10 @@ class Proofs:
             title=f"{title} ({common_name})" if common_name else title,
             sentence=one_line(sentence),
             rules_out=[level.name for level in forbidding],
-            transactions={
-                _name(one): replace(window_operation(operation, times), text=self._text(one))
+            window=[
+                Transaction(name=_name(one), steps=self._text(one), **asdict(window_operation(operation, times)))
                 for one, operation in operations.items()
-            },
+            ],
         )
 
     def _text(self, transaction: int) -> str:

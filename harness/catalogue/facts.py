@@ -40,11 +40,16 @@ MOST_HISTORY_BYTES = 1 << 30
 """The largest history that is read for more than its check. A million operations have 200 MB."""
 
 
+class _Isolation(msgspec.Struct, frozen=True):
+    level: str
+
+
 class _Check(msgspec.Struct, frozen=True):
     verdict: Verdict
     reason: str = ""
     detail: str = ""
     violation: object = None
+    isolation: _Isolation | None = None
 
     @property
     def identity(self) -> Identity | None:
@@ -125,6 +130,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     system: str = ""
     workload: str = ""
     mutant: str | None = None
+    tuning: str | None = None
     hosts: str | None = None
     base_image: str | None = None
     subnet: str | None = None

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Literal, TypeVar
 
+import msgspec
 from click.exceptions import Exit
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -23,9 +24,10 @@ from splitbrain.checkers.formats.files import STANDARD_INPUT, history_in
 from splitbrain.checkers.formats.initial_value import InitialValue, read_initial_value
 from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal, one_line, printable
-from splitbrain.harness.commands.recorded_workload import counts_versions, workload_of
+from splitbrain.harness.commands.recorded_workload import counts_versions, isolation_of, workload_of
 from splitbrain.harness.errors import UsageError
 
 Choice = TypeVar("Choice", bound=str)
@@ -48,6 +50,7 @@ class FileCheck(Struct, frozen=True):
     all_keys: bool
     explain: bool
     picture: bool
+    isolation: str | None = None
 
 
 class UnfinishedOperation(Struct, frozen=True):
@@ -77,6 +80,7 @@ class Checked(Struct, frozen=True):
     picture: str | None = None
     unfinished: tuple[UnfinishedOperation, ...] | None = None
     notes: dict[str, str] = field(default_factory=dict)
+    isolation: Isolation | None = None
 
     def row(self) -> dict[str, object]:
         """Return the object that `--json` prints."""
@@ -90,6 +94,9 @@ class Checked(Struct, frozen=True):
             "operations": self.operations,
             "reason": printable(self.reason),
         }
+        if (found := self.isolation) is not None:
+            row |= {"isolation": found.level, "strongest": found.strongest, "undecided": found.undecided}
+            row["anomalies"] = msgspec.to_builtins(found.anomalies, enc_hook=repr)
         if self.unfinished is not None:
             row["unfinished"] = [
                 {"operation": printable(one.operation), "fate": one.fate, "line": one.line} for one in self.unfinished
@@ -102,6 +109,7 @@ class Checked(Struct, frozen=True):
 def check_command(
     paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
     model: Annotated[str, Flag(help="The specification; auto uses the only one that fits.")] = AUTO,
+    isolation: Annotated[str | None, Flag(help="The level for transactions; by default strict-serializable.")] = None,
     form: Annotated[
         str, Flag("--format", help="jsonl, json, csv, edn, history-txt, jepsen-log; auto: by content.")
     ] = "auto",
@@ -117,7 +125,7 @@ def check_command(
     max_line: Annotated[int, Flag(help="Longest line, in bytes.")] = DEFAULT.line_bytes,
     max_nesting: Annotated[int, Flag(help="Deepest nesting of lists in a value.")] = DEFAULT.nesting,
     max_ratio: Annotated[int, Flag(help="Largest compression ratio of a file.")] = DEFAULT.ratio,
-    all_keys: Annotated[bool, Flag("--all", help="Check every key, even after a violation.")] = False,
+    all_keys: Annotated[bool, Flag("--all", help="Check every key; show every anomaly.")] = False,
     explain: Annotated[bool, Flag(help="Say which unfinished operations must have happened.")] = False,
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False,
     graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None,
@@ -132,13 +140,16 @@ def check_command(
         raise Exit(check_traces(paths, Terminal(as_json)).exit_code)
     try:
         _require_valid_options(paths, model, engine, time_limit, memory_limit)
+        _require_level(isolation)
         _require_writable(graph)
         limits, budget = _limits(max_line, max_nesting, max_ratio), Budget(seconds=time_limit, bytes=memory_limit)
         conventions = _conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
         initial = read_initial_value(init, limits)
         explain = explain and not no_explain
         requests = [
-            FileCheck(path, model, initial, conventions, engine, budget, limits, all_keys, explain, graph is not None)
+            FileCheck(
+                path, model, initial, conventions, engine, budget, limits, all_keys, explain, bool(graph), isolation
+            )
             for path in paths
         ]
         checked = _check_all(requests)
@@ -199,6 +210,13 @@ def _require_valid_options(
         raise UsageError(f"--memory-limit {memory_limit}: expected a number of bytes above 0")
     if len(paths) > 1 and STANDARD_INPUT in map(str, paths):
         raise UsageError("standard input (-) must be the only file")
+
+
+def _require_level(isolation: str | None) -> None:
+    if isolation is not None:
+        from splitbrain.checkers.transactions.levels import LEVELS
+
+        _one_of("--isolation", isolation, *(level.name for level in LEVELS))
 
 
 def _require_writable(graph: Path | None) -> None:
@@ -308,14 +326,17 @@ def _check_history(request: FileCheck) -> Checked:
         return _unchecked(request, Verdict.UNKNOWN, str(spent), start)
     history = reading.history
     notes = {"fields": reading.fields, "keys": SPLIT if reading.keyed else "", "times": history.note}
-    if request.model == AUTO and (workload := workload_of(request.path)) is not None:
+    isolation = request.isolation or isolation_of(request.path, request.model)
+    if request.model == AUTO and (workload := workload_of(request.path, isolation)) is not None:
         result = workload.check(history, meter.part(steps=request.budget.steps).budget)
         done = replace(request, model=workload.name)
         return _as_text(done, workload.name, result, time.perf_counter() - start, None, notes)
     counted = request.path.is_dir() and counts_versions(request.path)
     judged = ModelCheck(
-        reading, request.model, request.initial, meter, request.engine, request.all_keys, counted
+        reading, request.model, request.initial, meter, request.engine, request.all_keys, counted, isolation
     ).judged()
+    if request.explain and judged.result.isolation is not None:
+        raise UsageError("--explain is not for transactions: an unfinished one counts if something of it was read")
     seconds, rest = time.perf_counter() - start, meter.part()
     fates = (one for result, model in judged.parts for one in _unfinished(result, model, rest))
     unfinished = tuple(fates) if request.explain else None
@@ -333,16 +354,19 @@ def _as_text(
     """Return the result in a form that can be sent between processes."""
     guessed = request.model == AUTO
     picture = None
-    if request.picture and result.violation is not None:
+    if request.picture and (violation := result.violation or result.anomaly) is not None:
         from splitbrain.checkers.explain.drawing import svg
 
-        picture = svg(result.violation)
+        picture = svg(violation)
     fates = "".join(f"{one.fate:<6} {one.operation}\n" for one in unfinished or ())
     notes = {topic: note for topic, note in notes.items() if note}
     noted = "".join(f"{topic}: {note}\n" for topic, note in notes.items())
     chosen = f"engine: {result.why if result.keys else f'{result.engine}, since {result.why}'}\n" if result.why else ""
     judged = f"model: {model}{' (guessed)' if guessed else ''}\n"
-    window = "" if result.violation is None else f"{result.violation.table()}\n"
+    proofs = (
+        result.isolation.anomalies if result.isolation and request.all_keys else [result.violation or result.anomaly]
+    )
+    window = "".join(f"{proof.table()}\n" for proof in proofs if proof is not None)
     return Checked(
         path=request.path,
         verdict=result.verdict,
@@ -356,6 +380,7 @@ def _as_text(
         picture=picture,
         unfinished=unfinished,
         notes=notes,
+        isolation=result.isolation,
     )
 
 

@@ -10,14 +10,13 @@ import msgspec
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.result import Violation
 from splitbrain.harness import escape
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.regression import recorded, simulated
+from splitbrain.harness.report.regression import recorded, recorded_transactions, simulated
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validated, with_code
@@ -41,7 +40,7 @@ def export_command(
     if artefact.definition.environment == SimEnvironment.name:
         text = simulated(artefact)
     else:
-        text = recorded(artefact, _violation(artefact, path if path.is_dir() else path.parent))
+        text = _of_history(artefact, path if path.is_dir() else path.parent)
     Terminal().lines([write_test(pytest, text)])
 
 
@@ -66,15 +65,17 @@ def _as_argument(path: Path) -> str:
     return f"./{path}" if str(path).startswith("-") else str(path)
 
 
-def _violation(artefact: Artefact, run: Path) -> Violation:
-    """Return the violation in the recorded history. Raises `UsageError` if there is none."""
+def _of_history(artefact: Artefact, run: Path) -> str:
+    """Return a test of the violation in the recorded history. Raises `UsageError` if there is none."""
     test, history = artefact.definition, run / HISTORY
     if not history.exists():
         raise UsageError(f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be repeated without it")
     require_file(history)
     recorded_history = jsonl.read(history, truncated_tail="drop")
     result = test.new_workload().check(recorded_history, Budget(seconds=test.check_limit_s))
+    if result.isolation is not None and result.anomaly is not None:
+        return recorded_transactions(artefact, recorded_history, result.isolation)
     if result.violation is None:
         failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
         raise UsageError(f"{run}: its history is {result.verdict}, so it has no failing window{failed}")
-    return result.violation
+    return recorded(artefact, result.violation)

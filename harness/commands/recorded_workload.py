@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER
+
 if TYPE_CHECKING:
     from splitbrain.harness.workloads.base import Workload
 
@@ -19,7 +21,16 @@ def counts_versions(directory: Path) -> bool:
     return name in SYSTEMS and SYSTEMS[name].versions == COUNTED
 
 
-def workload_of(directory: Path) -> Workload | None:
+def isolation_of(path: Path, model: str) -> str | None:
+    """Return the level by which the transactions of a recorded run were judged; None for anything else."""
+    if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
+        return None
+    from splitbrain.harness.catalogue.isolation import recorded_isolation
+
+    return recorded_isolation(path)
+
+
+def workload_of(directory: Path, isolation: str | None = None) -> Workload | None:
     """Return the workload of a run, or None if the model that is guessed from its history decides the same.
 
     That is so for registers, and for histories without a run. Code that a run names is not loaded.
@@ -34,4 +45,6 @@ def workload_of(directory: Path) -> Workload | None:
     name = read_test(directory).workload
     if name not in WORKLOADS or WORKLOADS[name].check is Register.check:
         return None
-    return WORKLOADS[name]()
+    workload = WORKLOADS[name]()
+    workload.isolation = isolation
+    return workload if isolation is None or workload.has_transactions else None

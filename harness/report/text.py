@@ -63,9 +63,11 @@ def sentence(results: Results) -> str:
     return escape.terminal(f"{results.verdict}: {results.reason}")
 
 
-def meaning(verdict: Verdict, broken: Collection[str]) -> str:
+def meaning(verdict: Verdict, broken: Collection[str], isolation: str | None = None) -> str:
     """Return what a verdict says about the system. `broken` names the checks that found it invalid."""
     if not broken or "linearizable" in broken:
+        if isolation is not None and verdict is not Verdict.UNKNOWN:
+            return f"these transactions {'satisfy' if verdict is Verdict.VALID else 'violate'} {isolation}"
         return _MEANING[verdict]
     if "invariants" in broken:
         return "the nodes violated Raft's guarantees"

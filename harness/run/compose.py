@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from random import Random
 
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
@@ -35,11 +34,9 @@ def run_test(
     # libfaketime does not touch the monotonic clock, so nodes must use the other one to be affected.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
     kind = SYSTEMS.find(test.system)
+    tuning = test.settings()
     if test.tuning == RANDOM_TUNING:
-        tuning = kind.draw_tuning(Random(f"{test.seed}/tuning"), test.concurrency)
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
-    else:
-        tuning = kind.parse_tuning(test.tuning)
     system = kind(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
     environment = choose.make(test, system, directory.path, say)
     with watch(environment):

@@ -17,7 +17,7 @@ from splitbrain.checkers.explain.counterexample import counterexample
 from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.raft.invariants import check_invariants
-from splitbrain.checkers.result import Result, Verdict, merge
+from splitbrain.checkers.result import Isolation, Result, Verdict, merge
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.escape import short
@@ -86,6 +86,7 @@ class Check(msgspec.Struct, frozen=True):
     reason: str
     detail: str = ""
     violation: AnyViolation | None = None
+    isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def identity(self) -> Identity | None:
@@ -181,6 +182,9 @@ def _linearizable(test: Test, events: Sequence[Event]) -> Check:
         return Check(Verdict.UNKNOWN, str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
         return _crashed(error)
+    if result.isolation is not None and (result.anomaly is None) != (result.verdict is Verdict.INVALID):
+        detail = result.anomaly.table() if result.anomaly else ""
+        return Check(result.verdict, result.reason, detail, result.anomaly, result.isolation)
     if result.violation is not None:
         return Check(result.verdict, result.reason, result.violation.table(), counterexample(result.violation))
     told = Told(without_details(result.reason)) if result.verdict is Verdict.INVALID else None

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
-from splitbrain.checkers.result import Counterexample
+from splitbrain.checkers.result import Counterexample, IsolationAnomaly
 from splitbrain.harness.run.exits import Exit
 from splitbrain.harness.run.stalls import Stall
 from splitbrain.harness.signature import Identity, without_details
@@ -59,7 +59,7 @@ class Told(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
     time_ns: int | None = None
 
 
-AnyViolation = Counterexample | BrokenInvariants | Standstill | Told
+AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | Standstill | Told
 
 
 def broken_invariants(found: Sequence[InvariantViolation]) -> BrokenInvariants:

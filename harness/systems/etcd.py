@@ -12,11 +12,12 @@ from typing import ClassVar, TypeVar
 from msgspec import Struct, field, json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems import recipes
+from splitbrain.harness.systems import recipes, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 
 _TIMEOUT_S = 5.0
+_PROMISES = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 
 T = TypeVar("T")
 
@@ -25,12 +26,19 @@ class Etcd(System):
     """The system `etcd`. A serializable read is answered by the node itself, which may be behind."""
 
     about = "the key-value store of Kubernetes"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS, *transactions.WORKLOADS)
     versions = COUNTED
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("linearizable", "serializable")}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("linearizable", "serializable"),
+        "isolation": tuple(_PROMISES),
+    }
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
     election = b"became leader at term"
+
+    @classmethod
+    def promised_isolation(cls, setting: str | None) -> str:
+        return _PROMISES[str(setting)]
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         clients, peers = f"http://{node.address}:{node.port}", f"http://{node.address}:{node.peer_port}"
@@ -53,16 +61,18 @@ class Etcd(System):
         return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index)
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
-        return EtcdClient(node, serializable=self.tuning["reads"] == "serializable")
+        guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
+        return EtcdClient(node, serializable=self.tuning["reads"] == "serializable", guards_reads=guards_reads)
 
 
 class EtcdClient:
     """A client of one node. No key is ever deleted, so the version that etcd counts for it is that of the register."""
 
-    def __init__(self, node: NodeLocation, *, serializable: bool = False) -> None:
+    def __init__(self, node: NodeLocation, *, serializable: bool = False, guards_reads: bool = True) -> None:
         self._connection = HTTPConnection(node.address, node.port, timeout=_TIMEOUT_S)
         self._connection.connect()
         self._serializable = serializable
+        self._guards_reads = guards_reads
 
     def read(self, key: object) -> Versioned:
         return self.ask("kv/range", _Range, key=json.encode(key), serializable=self._serializable).register
@@ -73,6 +83,20 @@ class EtcdClient:
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
         unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
+
+    def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
+        """Read all keys at once, and write unless a guarded one has changed: any of them, or only a written one."""
+        names = {key: json.encode(key) for _, key, _ in steps}
+        reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]
+        answers = self.ask("kv/txn", _Transaction, success=reads).responses
+        found = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
+        done, changed = transactions.executed(steps, {key: one.value for key, one in found.items()})
+        if not changed:
+            return done
+        guarded = names if self._guards_reads else changed
+        guards = [{"key": names[key], "target": "VERSION", "version": found[key].version} for key in guarded]
+        writes = [{"request_put": {"key": names[key], "value": json.encode(new)}} for key, new in changed.items()]
+        return self.ask("kv/txn", _Transaction, compare=guards, success=writes).succeeded and done
 
     def _update(self, key: object, value: object, *conditions: Mapping[str, object]) -> Versioned | Mismatch:
         """Write the value if the conditions hold, and read the register in the same transaction."""
@@ -114,7 +138,7 @@ class _Response(Struct):
 
 
 class _Transaction(Struct):
-    responses: list[_Response]
+    responses: list[_Response] = []
     succeeded: bool = False
 
 

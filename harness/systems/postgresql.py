@@ -13,12 +13,18 @@ from typing import ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems import recipes
+from splitbrain.harness.systems import recipes, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
 
 _TIMEOUT_S = 5.0
 _ROLES = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
+_PROMISES = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
+    "serializable": "strict-serializable",
+    "repeatable-read": "strong-snapshot-isolation",
+    "read-committed": "read-committed",
+}
+_CONFLICTS = ("could not serialize access", "deadlock detected")
 
 _START = """
 set -e
@@ -54,12 +60,16 @@ class PostgreSQL(System):
     """The system `postgresql`. The first node is the primary."""
 
     about = "a primary with streaming standbys"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS, *transactions.WORKLOADS)
     versions = COUNTED
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("primary", "standby")}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("primary", "standby"), "isolation": tuple(_PROMISES)}
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
     definite = (PostgresError, ConnectionRefusedError)
+
+    @classmethod
+    def promised_isolation(cls, setting: str | None) -> str:
+        return _PROMISES[str(setting)]
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
@@ -80,15 +90,19 @@ class PostgreSQL(System):
         return NodeStatus(leads=[b"primary"] in roles, leader=nodes[0].name) if roles else None
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
-        return PostgresClient(nodes[0], node if self.tuning["reads"] == "standby" else nodes[0])
+        reads_from = node if self.tuning["reads"] == "standby" else nodes[0]
+        return PostgresClient(nodes[0], reads_from, str(self.tuning.get("isolation", "serializable")))
 
 
 class PostgresClient:
     """A client that writes to one node and reads from another."""
 
-    def __init__(self, writes_to: NodeLocation, reads_from: NodeLocation) -> None:
+    def __init__(self, writes_to: NodeLocation, reads_from: NodeLocation, isolation: str = "serializable") -> None:
         self._writes = Session(writes_to)
         self._reads = Session(reads_from)
+        self._level = isolation.replace("-", " ")
+        is_refused = reads_from != writes_to and isolation == "serializable"  # by a standby
+        self._level_of_reads = "repeatable read" if is_refused else self._level
 
     def read(self, key: object) -> Versioned:
         rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_quoted(key)}")
@@ -107,13 +121,39 @@ class PostgresClient:
         rows = self._writes.query(f"{statement} RETURNING version")
         return Versioned(new, int(rows[0][0])) if rows else False
 
+    def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
+        only_reads = all(action == "r" for action, _, _ in steps)
+        session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
+        try:
+            # Random transactions often deadlock, and by default all would then wait for a second.
+            session.query(f"BEGIN ISOLATION LEVEL {level}; SET LOCAL deadlock_timeout = '20ms'")
+            done = [(action, key, _step(session, action, key, value)) for action, key, value in steps]
+            session.query("COMMIT")
+        except PostgresError as error:
+            session.query("ROLLBACK")
+            if str(error).startswith(_CONFLICTS):
+                return False
+            raise
+        return done
+
     def close(self) -> None:
         self._writes.close()
         self._reads.close()
 
 
+def _step(session: Session, action: str, key: object, value: object) -> object:
+    """Carry out a step of a transaction, and return what it has read or written."""
+    if action == "r":
+        rows = session.query(f"SELECT value FROM registers WHERE key = {_quoted(key)}")
+        return transactions.decoded(rows[0][0] if rows else None)
+    comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
+    insert = f"INSERT INTO registers VALUES ({_quoted(key)}, {comma}{_quoted(value)})"
+    session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")
+    return value
+
+
 class Session:
-    """A connection (https://www.postgresql.org/docs/15/protocol-flow.html). Each query is a transaction of its own."""
+    """A connection (https://www.postgresql.org/docs/15/protocol-flow.html)."""
 
     def __init__(self, node: NodeLocation) -> None:
         self._socket = socket.create_connection((node.address, node.port), _TIMEOUT_S)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from splitbrain.checkers.explain.drawing import svg
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.harness.escape import shell
 from splitbrain.harness.testing.linearizable import VIOLATION
 from splitbrain.harness.testing.recorder import Recorder
@@ -24,6 +24,6 @@ def kept(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[
     except (HistoryError, OSError) as problem:
         yield f"history        not kept: {problem}"
     violation = getattr(error, VIOLATION, None)
-    if isinstance(violation, Violation):
+    if isinstance(violation, Violation | IsolationAnomaly):
         picture.write_text(svg(violation), encoding="utf-8")
         yield f"drawing        {picture}"

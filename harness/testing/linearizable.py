@@ -27,11 +27,13 @@ def assert_linearizable(
     result = check(history, model, budget=Budget(seconds=seconds))
     if result.verdict is not Verdict.VALID:
         name = model if isinstance(model, str) else model.name
-        if result.violation is None:
+        if result.anomaly is not None:
+            error = AssertionError(f"{result.reason}\n{result.anomaly.table()}")
+        elif result.violation is None:
             error = AssertionError(f"not known to be linearizable as a {name}: {result.reason}")
         else:
             error = AssertionError(
                 f"not linearizable as a {name}: {result.violation.misfit}\n{result.violation.table()}"
             )
-        vars(error)[VIOLATION] = result.violation
+        vars(error)[VIOLATION] = result.violation or result.anomaly
         raise error

@@ -24,6 +24,8 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
         "unique-ids": "splitbrain.harness.workloads.unique_ids:UniqueIds",
         "lock": "splitbrain.harness.workloads.lock:Lock",
         "bank": "splitbrain.harness.workloads.bank:Bank",
+        "list-append": "splitbrain.harness.workloads.transactions:ListAppend",
+        "rw-register": "splitbrain.harness.workloads.transactions:RwRegister",
     },
 )
 
@@ -32,4 +34,6 @@ def is_served(workload: type[Workload], served: Collection[str]) -> bool:
     """Return whether a system that serves these workloads has a client with all that this one calls."""
     if workload.name in served:
         return True
+    if workload.has_transactions:  # they call one method with different steps
+        return False
     return {*workload.calls} <= {call for name in served if name in WORKLOADS for call in WORKLOADS[name].calls}

@@ -74,7 +74,7 @@ NONE: dict[str, tuple[str, list[Step]]] = {
     "adds told texts": ("counter, set", [("add", 1, "done"), ("read", None, 1)]),
     "a number was read after a remove": ("set", [("remove", 7, None), ("read", None, 0)]),
     "lists were appended to": ("kv", [("append", 1, None), ("get", None, [1])]),
-    "transactions that append": ("multi-register", [("txn", [["append", "x", 1]], [["append", "x", 1]])]),
+    "transactions that increment": ("multi-register", [("txn", [["increment", "x", 1]], [["increment", "x", 1]])]),
     "a transaction answered otherwise": ("multi-register", [("txn", [["r", "x", None]], 7)]),
 }
 

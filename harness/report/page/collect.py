@@ -20,7 +20,7 @@ from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.result import Counterexample, Result, Verdict
+from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.catalogue.facts import (
     SavedResults,
     SavedTest,
@@ -29,6 +29,7 @@ from splitbrain.harness.catalogue.facts import (
     read_results,
     read_test,
 )
+from splitbrain.harness.catalogue.isolation import recorded_isolation
 from splitbrain.harness.catalogue.run_files import load_row
 from splitbrain.harness.escape import shell
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
@@ -51,6 +52,7 @@ from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted import BadRecord, node_files
 from splitbrain.harness.workloads import WORKLOADS
 
+_Example = Counterexample | IsolationAnomaly
 _CHECK_LIMIT_S = 120.0
 _GLANCE_S = 2.0
 """For a run that is still under way, whose page is made again every few seconds."""
@@ -87,13 +89,14 @@ def _of_run(directory: Path) -> Report:
     scale = Scale.of(history)
     rows = results.fault_rows if results else fault_rows(read_events(directory / HISTORY) or ())
     faults = list(map(_fault, rows))
-    example = _counterexample(history, results, test)
+    isolation = recorded_isolation(directory)
+    example = _counterexample(history, results, test, isolation)
     spans = Spans(history, scale)
     data = _data(history, spans, scale, faults, example, test, _nodes(directory, results, faults))
     story = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
-        heading=meaning(results.verdict, _broken(results)) if results else "no results yet",
+        heading=meaning(results.verdict, _broken(results), isolation) if results else "no results yet",
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[
             _setting(results.operations if results and is_pruned else spans.counts(), test),
@@ -147,27 +150,31 @@ def _of_file(path: Path) -> Report:
     return Report(story, data)
 
 
-def _counterexample(history: History, results: SavedResults | None, test: SavedTest) -> Counterexample | None:
+def _counterexample(
+    history: History, results: SavedResults | None, test: SavedTest, isolation: str | None
+) -> _Example | None:
     """Return the counterexample of a run that failed, or one that shows at a glance if there are no results yet."""
     if results is None:
-        return _found(_checked(history, _GLANCE_S, test.workload))
+        return _found(_checked(history, _GLANCE_S, test.workload, isolation))
     if "linearizable" not in _broken(results):
         return None
     saved = results.checks["linearizable"].violation
     if saved is None:
-        return _found(_checked(history, _CHECK_LIMIT_S, test.workload))
-    return converted(saved, Counterexample)
+        return _found(_checked(history, _CHECK_LIMIT_S, test.workload, isolation))
+    return converted(saved, Counterexample) or converted(saved, IsolationAnomaly)
 
 
-def _found(result: Result) -> Counterexample | None:
-    return None if result.violation is None else explained.counterexample(result.violation)
+def _found(result: Result) -> _Example | None:
+    return result.anomaly if result.violation is None else explained.counterexample(result.violation)
 
 
-def _checked(history: History, limit_s: float, workload: str = "") -> Result:
+def _checked(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:
     """Return the result of the workload's own check. Code that a run names is not loaded: its model is guessed."""
     budget = Budget(seconds=limit_s)
     if workload in WORKLOADS or workload in WORKLOADS.installed:
-        return WORKLOADS.find(workload)().check(history, budget)
+        own = WORKLOADS.find(workload)()
+        own.isolation = isolation
+        return own.check(history, budget)
     return _by_guess(formats.Reading(history, "jsonl", keyed=False), budget)
 
 
@@ -188,12 +195,12 @@ def _data(
     spans: Spans,
     scale: Scale,
     faults: Sequence[FaultPeriod],
-    example: Counterexample | None,
+    example: _Example | None,
     test: SavedTest | None,
     nodes: Sequence[NodeTimeline],
 ) -> PageData:
     window = _places(history, [one.call_rank for one in example.window]) if example else []
-    blocked = _places(history, [example.blocked.call_rank]) if example else []
+    blocked = _places(history, [example.blocked.call_rank]) if isinstance(example, Counterexample) else window[-1:]
     places = thinned(len(history), blocked[0] if blocked else None, window)
     begin_ms, end_ms = spans.begin_ms[0] if spans else 0.0, spans.last_ms
     quantiles, rates = series(spans, begin_ms, end_ms)
@@ -281,7 +288,7 @@ def _commands(directory: Path, results: SavedResults | None, test: SavedTest) ->
 
 def _evidence(
     results: SavedResults | None,
-    example: Counterexample | None,
+    example: _Example | None,
     history: History,
     data: PageData,
 ) -> str:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from splitbrain.checkers.explain.cycle_picture import cycle_svg
 from splitbrain.checkers.explain.picture import STYLE, WIDTH, picture
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.result import Counterexample, Precedence
+from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
 from splitbrain.harness.report.html import rows_of, text
 from splitbrain.harness.report.page.scene import Circumstance
 from splitbrain.harness.run.timeline import Moment
@@ -19,8 +20,10 @@ _MOST_STATES_SHOWN = 5
 _NOTATION = '<p class="note">An operation is written as process: name [key] argument -&gt; result @version.</p>'
 
 
-def counterexample(example: Counterexample, scene: Sequence[Circumstance]) -> str:
+def counterexample(example: Counterexample | IsolationAnomaly, scene: Sequence[Circumstance]) -> str:
     """Return the section for a history that is not linearizable. `scene` says what went on at that time."""
+    if isinstance(example, IsolationAnomaly):
+        return _anomaly(example, scene)
     drawing = picture(example)
     view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{text(example.sentence)}"'
     key = "" if example.key is None else f" of key {text(example.key)}"
@@ -33,6 +36,15 @@ def counterexample(example: Counterexample, scene: Sequence[Circumstance]) -> st
         _left_out(example),
         _steps(example),
         _cycle(example.cycle),
+    )
+
+
+def _anomaly(anomaly: IsolationAnomaly, scene: Sequence[Circumstance]) -> str:
+    return _section(
+        f"Anomaly: {text(anomaly.title)}",
+        _scene([*scene, Circumstance("Rules out", text(", ".join(anomaly.rules_out)))]),
+        f'<div class="wide" tabindex="0">{cycle_svg(anomaly)}</div>',
+        f'<details><summary>As text</summary><pre tabindex="0">{_lines(anomaly.table())}</pre></details>',
     )
 
 

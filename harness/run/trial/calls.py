@@ -123,7 +123,7 @@ async def compete(bench: Bench) -> str:
     if errors.total() > len(ends) * _FEW_ERRORS:
         text, count = errors.most_common(1)[0]
         raise Change(f"{count} of {len(ends)} calls failed {_TOGETHER}: {text}")
-    result = WORKLOADS.find(bench.test.workload)().check(History.of_events(events), Budget(seconds=_CHECK_S))
+    result = bench.test.new_workload().check(History.of_events(events), Budget(seconds=_CHECK_S))
     if result.verdict is Verdict.INVALID:
         raise Change(f"without any fault, clients saw what cannot be: {result.reason}")
     if result.verdict is Verdict.UNKNOWN:
