@@ -223,6 +223,9 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
     if findings.unserved and not findings.unrecovered and (failed := never_served(events)):
         return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; last error: {failed.error}")
     limit_s = test.recovery_limit_s
+    if findings.unserved_meanwhile and 2 * test.concurrency < len(test.nodes):
+        why = "all clients may belong to nodes that the lasting fault has cut off"
+        return Check(Verdict.UNKNOWN, f"recovery was not tested: {why}; use --concurrency 1n or more")
     if findings.unserved_meanwhile:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
         return _standstill(unserved_meanwhile(findings.unserved_meanwhile, limit_s, lasting))

@@ -11,6 +11,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.artefact import artefact_of, read_artefact
 from splitbrain.harness.store import save
 from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 
 MS = 1_000_000
@@ -80,3 +81,11 @@ def test_a_wrong_operation_is_refused(wrong, words):
     write = {"time_ns": 0, "client": 0, "f": "write", "key": 0, "value": 1}
     with pytest.raises(UsageError, match=words):
         simulate(operations=[write, {**write, **wrong}], **SMALL)
+
+
+def test_a_cluster_is_not_blamed_if_its_only_client_is_cut_off_for_good(tmp_path):
+    cut = FaultWindow("partition", MS, None, {"shape": "one"}, {"nodes": ["n1"], "drops": {"n1": ["n2", "n3"]}}, True)
+    write = ScheduledOperation(0, 0, "write", 0, 1)
+    tests = [define_case(schedule=[cut], operations=[write], concurrency=1, **SMALL | {"seed": n}) for n in range(12)]
+    verdicts = {run_case(msgspec.structs.replace(test, recovery_limit_s=3), tmp_path).verdict for test in tests}
+    assert verdicts - {"valid"} == {"unknown"}

@@ -127,10 +127,12 @@ class Search:
 
     def _sketches(self, recorded: Test, at_ns: int | None) -> Iterator[Test]:
         for number in self._sketched:
-            if self.best is not None and self.best.size.faults and number % 2:
-                yield sketch(self.best.spelled_out, self.best.at_ns, number, self._random)
-            else:
-                yield sketch(recorded, at_ns, number, self._random)
+            best = self.best
+            source = (best.spelled_out, best.at_ns) if best and best.size.faults and number % 2 else (recorded, at_ns)
+            test = sketch(*source, number, self._random)
+            # Many nodes only help to get a first small failure.
+            if len(test.nodes) <= _SMALL["nodes"] or best is None or best.size.faults > _SMALL["faults"]:
+                yield test
 
     def _reruns(self, recorded: Test) -> Iterator[Test]:
         """Yield the whole test with other seeds. Other nodes lead then, so its faults are aimed anew."""
