@@ -32,7 +32,7 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.ledger import FileLedger, LedgerRun, NoLedger
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.record import Ended, Skipped
+from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
 from splitbrain.harness.nemesis.schedule import draw
 from splitbrain.harness.nemesis.specs import RecurringFault, parse_nemesis, possible
 from splitbrain.harness.run import choose
@@ -105,7 +105,7 @@ class Bench:
         name, random = self._environment.name, Random(seed)
         controller = FaultController(self._environment, self._cluster, self.ledger, Random(f"{seed}/targets"))
         faults, skipped = possible(parse_nemesis("all", 1.0), self._environment.capabilities, name)
-        kinds = [kind for fault in faults for kind in kinds_of(fault)] * repeat
+        kinds = [kind for fault in faults if not fault.fault.is_triggered for kind in kinds_of(fault)] * repeat
         measured = [Measurement(kind, name, LACKING, reason) for kind, reason in skipped.items()]
         for kind, fault in track(kinds, f"{name:<7}", console=Console(stderr=True)):
             measured.append(await self._fault(controller, kind, fault, random))
@@ -119,6 +119,9 @@ class Bench:
             begun = await controller.begin(fault.fault.requested(draw(fault, random)))
             await self._environment.sleep(OPEN_S)
             ended = await controller.end(fault.fault.name)
+            deadline_ns = self._environment.now_ns() + HEALTHY_S * 1e9
+            while isinstance(ended, Continued) and self._environment.now_ns() < deadline_ns:
+                ended = await controller.end(fault.fault.name)
             await self._recover()
         except EnvironmentFailure as failure:
             return Measurement(kind, name, FAILED, str(failure))

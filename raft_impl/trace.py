@@ -47,6 +47,7 @@ class TraceRecord(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     happens. read: asked_ns and asked_round, when the last of the reads served came in; round, the last one that a
     quorum has answered; answered_by, the nodes that have answered a round after asked_round, this one included.
     config: index of its entry, config, outgoing (the voters that a joint configuration leaves behind), learners.
+    snapshot_save also has the config and outgoing that the snapshot holds.
     """
 
     node: str
@@ -228,9 +229,10 @@ class Tracer:
         """Return what a snapshot up to `index` must keep for the traces of nodes that start from it."""
         return SnapshotMark(index, self._terms[index - self._base], self._hashes[index - self._base], state_hash)
 
-    def snapshot_saved(self, mark: SnapshotMark) -> None:
+    def snapshot_saved(self, mark: SnapshotMark, configuration: Configuration) -> None:
         """Record that a snapshot is durable."""
-        self._emit("snapshot_save", mark.index, mark.term, mark.hash, mark.state_hash)
+        voters, outgoing = configuration.voters, configuration.outgoing or None
+        self._emit("snapshot_save", mark.index, mark.term, mark.hash, mark.state_hash, config=voters, outgoing=outgoing)
 
     def snapshot_installed(self, mark: SnapshotMark) -> None:
         """Record that a leader's snapshot has replaced the state, and the log if it conflicts."""

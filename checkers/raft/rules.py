@@ -35,12 +35,17 @@ class Rules:
             "commit": self._commit,
             "config": replication.config,
             "apply": execution.apply,
-            "snapshot_save": execution.snapshot,
+            "snapshot_save": self._snapshot_saved,
             "snapshot_install": execution.install,
             "reply": execution.reply,
             "refuse": execution.refuse,
             "read": execution.read,
         }
+
+    def _snapshot_saved(self, node: NodeState, record: Record) -> None:
+        self._execution.snapshot(node, record)
+        if record.config:
+            self._replication.check_voters(node, record)
 
     def observe(self, batch: Batch) -> None:
         """Check the next records, ignoring unknown kinds. Raises TraceError if some are missing."""

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from enum import StrEnum
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, TypeVar
 
@@ -28,6 +27,10 @@ from splitbrain.harness.agent.measurements import Ending, Listener, Measurement
 from splitbrain.harness.agent.traffic import Traffic
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.settings import Capability as Capability
+from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
+from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
+from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
 from splitbrain.harness.errors import EnvironmentFailure
 
 Node = str
@@ -44,70 +47,6 @@ M = TypeVar("M", bound=Measurement)
 T_contra = TypeVar("T_contra", contravariant=True)
 
 
-class Capability(StrEnum):
-    """A kind of fault that an environment may be able to inject."""
-
-    PARTITION = "partition"
-    CLIENTS = "clients"
-    """Nodes can be cut off from their clients."""
-    PACKET_LOSS = "packet-loss"
-    PACKET_QUEUE = "packet-queue"
-    """Packets can be delayed, reordered and throttled."""
-    PACKET_DUPLICATE = "packet-duplicate"
-    CLOCK = "clock"
-    CLOCK_RATE = "clock-rate"
-    """A clock can run fast or slow or be strobed, not only be shifted."""
-    KILL = "kill"
-    PAUSE = "pause"
-    SLOW = "slow"
-    CPU_QUOTA = "cpu-quota"
-    """A node's machine can be given less CPU time."""
-    MEMORY = "memory"
-    DISK = "disk"
-    MEMBERSHIP = "membership"
-    """Nodes can leave the cluster, and new ones can join it."""
-    TRANSFER = "transfer"
-    """Leadership can be handed over on request."""
-
-
-class PacketFilter(StrEnum):
-    """The packet filters that a node may have, by the names under which agents count what they catch."""
-
-    CUT = "partition"
-    CUT_CLIENTS = "clients"
-    SHAPE = "packets"
-
-
-class ClockSetting(msgspec.Struct, frozen=True):
-    """How a node's clock deviates from the true time: by an offset, and from now on by its rate."""
-
-    offset_ms: float = 0.0
-    rate: float = 1.0
-    strobe_ms: float = 0.0
-    """If not 0, the clock alternates between wrong and right, for this long each (Jepsen's strobe)."""
-
-
-class DiskSetting(msgspec.Struct, frozen=True):
-    """How a node's disk fails, by default not at all. Raises ValueError for a negative delay."""
-
-    sync_delay_ms: float = 0.0
-    """Added to the duration of each sync."""
-    sync_error: bool = False
-    """Each sync fails and makes nothing durable."""
-    full: bool = False
-    """Each append fails and writes nothing."""
-    volatile: bool = False
-    """What has not been synced is lost with the process, as in a power failure."""
-    torn: bool = False
-    """Part of that survives, and the last write may be cut in two."""
-    corrupt: bool = False
-    """One bit of what the node reads is wrong."""
-
-    def __post_init__(self) -> None:
-        if not 0 <= self.sync_delay_ms < float("inf"):
-            raise ValueError(f"sync_delay_ms {self.sync_delay_ms}: must be 0 or more")
-
-
 class NodeObservation(msgspec.Struct, frozen=True):
     """What can be seen of a node from outside, without asking its service."""
 
@@ -121,6 +60,8 @@ class NodeObservation(msgspec.Struct, frozen=True):
     """How many probes (`FaultActions.heard`) a partition has dropped here."""
     measured: tuple[Measurement, ...] = ()
     """Evidence that only one kind of fault looks for."""
+    member: str = ""
+    """The name of the member that the node has data for."""
 
     def get(self, kind: type[M]) -> M:
         """Return the measurement of that kind; its default value if none was taken."""
@@ -239,6 +180,9 @@ class Connections(Runtime):
 class MemberActions(Protocol):
     """What can be done to the members of a cluster. A majority of them must work for it."""
 
+    failure: EnvironmentFailure | None
+    """What a machine had wrong at the last attempt to change them."""
+
     def change(self, *steps: Collection[Node]) -> None:
         """Have the cluster consist of these nodes, step after step, whatever was requested before.
 
@@ -248,6 +192,9 @@ class MemberActions(Protocol):
 
     async def end(self, node: Node) -> None:
         """End the member at a node for good, with its data, although the cluster still counts on it."""
+
+    def is_vacant(self, node: Node) -> bool:
+        """Return whether the node's member has ended, and no new one is to run there yet."""
 
     async def transfer(self, node: Node) -> bool:
         """Ask the leader to hand over to the node, and return whether it agreed."""
@@ -263,6 +210,9 @@ class FaultActions(Runtime):
     async def obstacles(self) -> Mapping[Capability, str]:
         """Return what turns out to be impossible with the nodes as they run, each with the reason."""
         return {}
+
+    def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
+        """From now on, report trace records of these kinds and no others: the node, the kind and the time."""
 
     # -- processes
 
@@ -307,6 +257,14 @@ class FaultActions(Runtime):
     async def heal(self) -> None:
         """Lift the grudge, so that all nodes hear each other."""
         await self.cut({})
+
+    async def isolate(self, node: Node | None) -> None:
+        """Drop all packets between the node and its peers, whatever the grudge says; None lifts it."""
+        raise EnvironmentFailure(f"{node}: cannot be isolated here")
+
+    async def replay(self, node: Node, within_s: float) -> bool:
+        """Have old packets of peers and clients arrive at the node again. Return whether there are any."""
+        raise EnvironmentFailure(f"{node}: packets cannot be replayed here")
 
     @abstractmethod
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
@@ -417,7 +375,7 @@ class Machines(Runtime):
 class Environment(Machines, FaultActions, Connections):
     """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""
 
-    capabilities = frozenset(Capability)
+    capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY}
 
     def __init__(self, nodes: tuple[Node, ...], say: Callable[[str], None]) -> None:
         """`say` takes one-line notices for the user, such as what is being built."""

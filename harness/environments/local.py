@@ -37,7 +37,7 @@ class LocalEnvironment(AgentEnvironment):
     """Real processes behind a real packet filter, without root and without containers."""
 
     name: ClassVar[str] = "local"
-    capabilities = frozenset(Capability) - {Capability.CPU_QUOTA}
+    capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
 
     def __init__(
         self,

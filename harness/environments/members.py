@@ -43,6 +43,7 @@ class Members:
         self._vacant: set[Node] = set()
         self._attempts = 0
         self._is_changing = False
+        self.failure: EnvironmentFailure | None = None
 
     def change(self, *steps: Collection[Node]) -> None:
         self._steps = steps
@@ -51,8 +52,11 @@ class Members:
             self._environment.spawn(self._keep_changing())
 
     async def end(self, node: Node) -> None:
+        self._vacant.add(node)  # first, or a strike that ends meanwhile would start the old member without its data
         await self._environment.wipe(node)
-        self._vacant.add(node)
+
+    def is_vacant(self, node: Node) -> bool:
+        return node in self._vacant
 
     async def transfer(self, node: Node) -> bool:
         name, _ = self._environment.member(node)
@@ -68,7 +72,7 @@ class Members:
 
     async def _change(self, nodes: Collection[Node]) -> bool:
         """Return whether the cluster now consists of these nodes."""
-        environment = self._environment
+        environment, self.failure = self._environment, None
         try:
             for node in sorted(self._vacant.intersection(nodes)):
                 await environment.start(node)
@@ -80,6 +84,7 @@ class Members:
                 return False
             for node in sorted(set(environment.nodes).difference(nodes, self._vacant)):
                 await self.end(node)
-        except EnvironmentFailure:  # of a machine, which whoever observes it reports
+        except EnvironmentFailure as failure:
+            self.failure = failure
             return False
         return True

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from splitbrain.harness.nemesis.clients import ClientsFault
 from splitbrain.harness.nemesis.clock import ClockFault
 from splitbrain.harness.nemesis.disk import DiskFault
+from splitbrain.harness.nemesis.events import EventFault
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.kill import KillFault
 from splitbrain.harness.nemesis.membership import MembershipFault
@@ -30,6 +31,7 @@ _KINDS = (
     MemoryFault,
     DiskFault,
     TransferFault,
+    EventFault,
     MembershipFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _KINDS}

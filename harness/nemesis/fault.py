@@ -64,14 +64,16 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=_AbstractStruct
     """Whether it controls the processes of its nodes, so that no other such fault may hit them."""
     is_momentary: ClassVar[bool] = False
     """Whether it is over as soon as it was applied, so that other faults may hit its nodes."""
+    is_triggered: ClassVar[bool] = False
+    """Whether it comes when a trace has a certain record, which may be never, instead of at its own pace."""
     needs_majority: ClassVar[bool] = False
     """Whether it takes effect, and can be undone, only while a majority of the nodes works. All of them report it."""
     needs_peers: ClassVar[bool] = False
     """Whether it takes place between nodes, so that a single node cannot have it."""
     follows_traffic: ClassVar[bool] = False
     """Whether it must know which nodes talk to each other while no leader is known."""
-    closing: ClassVar[Mapping[str, str] | None] = None
-    """What it does once more at the end of a run, when the cluster has recovered."""
+    closing: ClassVar[Mapping[str, str | float] | None] = None
+    """What it does once more at the end of a run with restarts, when the cluster has recovered."""
     silences_nodes: ClassVar[bool] = False
     """Whether its nodes cannot answer the harness while it is in force."""
     pace: ClassVar[tuple[float, float]] = (0.5, 0.5)
@@ -174,6 +176,10 @@ class Observations(msgspec.Struct, frozen=True):
         """Return by how much a node's counter has increased since before the fault; 0 if it was reset meanwhile."""
         before, now = self.before.nodes.get(node), self.now.nodes.get(node)
         return max(0, counter(now) - (counter(before) if before else 0)) if now else 0
+
+    def listeners(self, node: Node) -> Sequence[Listener]:
+        """Return which processes listen on the node's port."""
+        return _listeners(self.now, node)
 
     def older_listeners(self, nodes: Iterable[Node]) -> dict[Node, list[Listener]]:
         """Return which processes listen on the ports of these nodes that were there before the fault."""

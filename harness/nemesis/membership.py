@@ -1,6 +1,8 @@
 """Membership: nodes leave the cluster, and new ones join it in their place.
 
 A node that has left, or was lost, loses its data. Whoever joins in its place is a new member with a new name.
+There are no spare machines, so a `swap` first removes some members. New ones at their nodes then take the place of as
+many live members, in a single change.
 """
 
 from __future__ import annotations
@@ -19,7 +21,18 @@ from splitbrain.harness.systems.cluster import ClusterObservation
 class ChangedMembers(Injection, frozen=True):
     kind: str
 
+    @property
+    def _coming(self) -> tuple[Node, ...]:
+        """The nodes that get new members while the fault is in force."""
+        return {"remove": (), "swap": self.nodes[len(self.nodes) // 2 :]}.get(self.kind, self.nodes)
+
+    @property
+    def _going(self) -> tuple[Node, ...]:
+        return tuple(node for node in self.nodes if node not in self._coming)
+
     def describe(self) -> str:
+        if self.kind == "swap":
+            return f"swap {', '.join(self._going)} for new members at {', '.join(self._coming)}"
         return f"{self.kind} {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> None:
@@ -31,6 +44,8 @@ class ChangedMembers(Injection, frozen=True):
             environment.members.change(others)
         elif self.kind == "add":
             environment.members.change(others, environment.nodes)
+        elif self.kind == "swap":
+            environment.members.change([*others, *self._going], [*others, *self._coming])
         else:
             await environment.on_all(self.nodes, environment.members.end)
             environment.members.change(environment.nodes)
@@ -41,13 +56,18 @@ class ChangedMembers(Injection, frozen=True):
     def evidence(self, observed: Observations) -> Evidence | None:
         members = _members(observed.now)
         ended = {node: pid for node in self.nodes if (pid := _ended(node, observed))}
-        if self.kind == "remove":
-            running = [node for node in ended if observed.now.nodes[node].pid is not None]
-            proof = {} if not members or running or members.keys() & ended else {"ended": ended}
-        else:
-            proof = {"applied": _applied(observed.now, {node: members[node] for node in ended if node in members})}
-        is_complete = all(len(nodes) == len(self.nodes) for nodes in proof.values())
-        return {**proof, "members": tuple(members.values())} if proof and is_complete else None
+        gone = {
+            node: ended[node]
+            for node in self._going
+            if node in ended and node not in members and observed.now.nodes[node].pid is None
+        }
+        applied = _applied(
+            observed.now, {node: members[node] for node in self._coming if node in members.keys() & ended}
+        )
+        if not members or len(gone) + len(applied) < len(self.nodes):
+            return None
+        proof = {name: nodes for name, nodes in (("ended", gone), ("applied", applied)) if nodes}
+        return {**proof, "members": tuple(members.values())}
 
     def undo_evidence(self, observed: Observations) -> Evidence:
         return {"members_after": tuple(_members(observed.now).values())}
@@ -61,9 +81,9 @@ class ChangedMembers(Injection, frozen=True):
 
 
 def _ended(node: Node, observed: Observations) -> int | None:
-    """Return the process that ran at the node before the fault, if it does not run any more."""
-    before, now = observed.before.nodes[node].pid, observed.now.nodes[node].pid
-    return None if before == now else before
+    """Return the process that ran at the node before the fault, if its member has ended since."""
+    before, now = observed.before.nodes[node], observed.now.nodes[node]
+    return None if before.member == now.member else before.pid
 
 
 def _members(observed: ClusterObservation) -> dict[Node, str]:
@@ -86,12 +106,12 @@ def _applied(observed: ClusterObservation, members: Mapping[Node, str]) -> dict[
 
 class MembershipFault(NodeFault, frozen=True, kw_only=True):
     name = "membership"
-    about = "removes a node from the cluster and adds a new one in its place"
+    about = "removes a node from the cluster and adds a new one in its place, or swaps two at once"
     requires = "a system whose members can change"
     proof = "the members that the leader reports; entries that the new member has applied"
     capability = Capability.MEMBERSHIP
     choices = {
-        "kind": {"remove": 1, "add": 1, "replace": 2},
+        "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},
         "target": {"one": 3, "leader": 3, "former-leader": 1, "behind": 1},
     }
     injection = ChangedMembers
@@ -104,4 +124,10 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     kind: str
 
     def resolve(self, view: View, random: Random) -> ChangedMembers:
-        return ChangedMembers(choose(self.target, view, random), self.kind)
+        nodes = choose(self.target, view, random)
+        if self.kind == "swap":
+            count = min(2, (len(view.nodes) - 1) // 2, len(view.up) // 2)
+            if not count:
+                raise NothingToHit("swap: needs three nodes, two of them up")
+            nodes = (nodes[0], *random.sample(view.without(nodes[:1]).up, 2 * count - 1))
+        return ChangedMembers(nodes, self.kind)

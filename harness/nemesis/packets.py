@@ -1,4 +1,4 @@
-"""Packets: what a node receives from its peers is late, out of order, duplicated, slow or lost."""
+"""Packets: what a node receives from its peers is late, out of order, duplicated, slow or lost; or it comes again."""
 
 from __future__ import annotations
 
@@ -6,25 +6,29 @@ from collections.abc import Mapping
 from dataclasses import asdict, replace
 from random import Random
 
+import msgspec
+
 from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.traffic import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, filters_left, filters_lost, positive
 from splitbrain.harness.nemesis.parameters import rate_kbit, share, time_ms
 from splitbrain.harness.nemesis.record import Evidence, with_unseen
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import WEIGHTS, NothingToHit, View, choose
 
 _KINDS: Mapping[str, Traffic] = {
-    "delay": Traffic(delay_ms=50, jitter_ms=10),
+    "delay": Traffic(delay_ms=50.0, jitter_ms=10.0),
     "loss": Traffic(loss=0.2),
     "duplicate": Traffic(duplicate=0.1),
-    "reorder": Traffic(delay_ms=50, reorder=0.25),
-    "rate": Traffic(rate_kbit=1000),
+    "reorder": Traffic(delay_ms=50.0, reorder=0.25),
+    "rate": Traffic(rate_kbit=1000.0),
 }
 """The defaults of each kind. Jepsen's `net` has the same, but for `duplicate` and `reorder`: 20 %."""
 
 
 _BEARABLE_MS = 100
+_REPLAY = "replay"
+_REPLAY_S = 1.0
 
 
 class ShapedTraffic(Injection, frozen=True):
@@ -76,6 +80,30 @@ class ShapedTraffic(Injection, frozen=True):
         return filters_left(observed.now, PacketFilter.SHAPE)
 
 
+class OldPackets(Injection, frozen=True):
+    """Packets that peers and clients sent to the nodes in the last seconds arrive once more, within `replay_s`."""
+
+    replay_s: float
+
+    def describe(self) -> str:
+        return f"old packets to {', '.join(self.nodes)}"
+
+    async def apply(self, environment: FaultActions) -> None:
+        have_any = await environment.on_all(self.nodes, lambda node: environment.replay(node, self.replay_s))
+        if not any(have_any.values()):
+            raise NothingToHit("no packets were sent there lately")
+
+    async def undo(self, environment: FaultActions) -> None:
+        """Do nothing: what is on its way arrives."""
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        replayed = positive((node, _count(observed, node, "replayed")) for node in self.nodes)
+        return {"packets_replayed": replayed} if replayed else None
+
+    def remains(self, observed: Observations) -> str | None:
+        return None
+
+
 def _count(observed: Observations, node: Node, fate: str) -> int:
     """Return how many packets met that fate. Without a queue, all that the filter caught were dropped."""
     now = observed.now.nodes.get(node)
@@ -86,12 +114,16 @@ def _count(observed: Observations, node: Node, fate: str) -> int:
 
 class PacketsFault(NodeFault, frozen=True, kw_only=True):
     name = "packets"
-    about = "delays, loses, duplicates, reorders or throttles packets from peers"
+    about = "delays, loses, duplicates, reorders or throttles packets from peers, or replays old ones"
     requires = "iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel"
     proof = "packets that each node's filter dropped, or that its queue delayed, duplicated or reordered"
     capability = Capability.PACKET_QUEUE
-    needs = {"loss": Capability.PACKET_LOSS, "duplicate": Capability.PACKET_DUPLICATE}
-    choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**WEIGHTS, "all": 10}}
+    needs = {
+        "loss": Capability.PACKET_LOSS,
+        "duplicate": Capability.PACKET_DUPLICATE,
+        _REPLAY: Capability.PACKET_REPLAY,
+    }
+    choices = {"kind": dict.fromkeys([*_KINDS, _REPLAY], 1), "target": {**WEIGHTS, "all": 10}}
     parameters = {
         "delay": time_ms("50ms"),
         "jitter": time_ms("10ms"),
@@ -101,7 +133,6 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         "rate": rate_kbit("1mbit"),
     }
     kind_of = {**{kind: kind for kind in _KINDS}, "jitter": "delay"}
-    injection = ShapedTraffic
     needs_peers = True
 
     kind: str
@@ -113,8 +144,14 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
     rate: float | None = None
 
     @classmethod
+    def recorded(cls, resolved: Mapping[str, object]) -> Injection:
+        return msgspec.convert(resolved, OldPackets if "replay_s" in resolved else ShapedTraffic)
+
+    @classmethod
     def conflict(cls, answers: Mapping[str, object]) -> str | None:
         """Return why these answers contradict each other. Kinds may be combined; jitter is limited by the delay."""
+        if answers.get("kind") == _REPLAY:
+            return super().conflict(answers)
         if "jitter" not in answers:
             return None
         fault = cls.requested({"target": "one", **answers})
@@ -148,6 +185,7 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         }
         return replace(usual, **{name: size for name, size in given.items() if size is not None})
 
-    def resolve(self, view: View, random: Random) -> ShapedTraffic:
+    def resolve(self, view: View, random: Random) -> Injection:
         # A node that no packet reaches would show nothing.
-        return ShapedTraffic(choose(self.target, view.hearing, random), self.kind, self._traffic)
+        nodes = choose(self.target, view.hearing, random)
+        return OldPackets(nodes, _REPLAY_S) if self.kind == _REPLAY else ShapedTraffic(nodes, self.kind, self._traffic)

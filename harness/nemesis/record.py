@@ -23,6 +23,12 @@ Evidence = Mapping[str, object]
 RESOLVED: Final = "resolved"
 """The key in an invocation's value for the injection to repeat, instead of resolving the fault again."""
 
+ONLY_IF_PROVED: Final = "only if seen"
+"""The value of an operation that ends a fault only if there is evidence of it."""
+
+OVERTIME: Final = "overtime"
+"""An operation whose value says for how many nanoseconds clients have worked beyond the time limit."""
+
 _UNSEEN: Final = "unseen"
 
 STILL_SERVED_BY: Final = "still_served_by"
@@ -222,9 +228,17 @@ def request_in(invocation: Event) -> dict[str, object]:
 
 
 def _operations(events: Iterable[Event]) -> Iterable[tuple[Event, Event]]:
-    """Return the invocations of the nemesis with their completions. It does one thing at a time, so they alternate."""
-    own = [event for event in events if event.process == NEMESIS]
-    return zip(own[::2], own[1::2], strict=False)
+    """Return the invocations of the nemesis with their completions. Those of the same operation alternate."""
+    pairs: list[list[Event]] = []
+    invoked: dict[str, list[Event]] = {}
+    for event in events:
+        if event.process != NEMESIS:
+            continue
+        if event.f in invoked:
+            invoked.pop(event.f).append(event)
+        else:
+            pairs.append(invoked.setdefault(event.f, [event]))
+    return [(pair[0], pair[1]) for pair in pairs if pair[1:]]
 
 
 def _step(invocation: Event, completion: Event) -> FaultOperation:

@@ -1,50 +1,53 @@
 """Random schedules: when faults begin and end.
 
 Each kind has its own pace, and the nemesis does one thing at a time. Not responsible for what a fault does, or for
-carrying it out (`nemesis.controller`).
+carrying it out (`nemesis.operations`).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.generator import Generator, Step, operations
+from splitbrain.harness.generator import (
+    After,
+    Generator,
+    Step,
+    Synchronize,
+    nemesis,
+    operations,
+    phases,
+)
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
-from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.record import (
-    RESOLVED,
+    ONLY_IF_PROVED,
+    OVERTIME,
     Begun,
     Continued,
     Skipped,
     is_proved,
     outcome_of,
-    request_in,
     start_of,
     stop_of,
 )
 from splitbrain.harness.nemesis.specs import RecurringFault
 from splitbrain.harness.nemesis.targets import LEADER_WORDS
 
-ONLY_IF_PROVED: Final = "only if seen"
-"""The value of an operation that ends a fault only if there is evidence of it."""
-
 PATIENCE_S: Final = 10.0
 """How much longer a fault without evidence may last, while other faults end and a leader is elected."""
 
 _RETRY_NS = 500_000_000
 """How soon to try again to end such a fault."""
+
+_CLOSING_S = 0.1
+"""How long a fault at the end of a run lasts: nodes notice it, and have not elected a leader yet."""
 
 _QUIET_S = 2.0
 """No fault begins in the last seconds of a run, since clients would hardly notice it."""
@@ -63,13 +66,6 @@ class Deadlines(Struct, frozen=True):
         quiet_s, patience_s = min(_QUIET_S, seconds / 10), min(PATIENCE_S, seconds / 2)
         last_begin_ns = begin_ns + int((seconds - quiet_s) * 1e9)
         return Deadlines(last_begin_ns, begin_ns + int(seconds * 1e9), int(patience_s * 1e9))
-
-    def next_ns(self, time_ns: int) -> int:
-        """Return the next deadline: the end of faults, then the end of unproved ones, then a time that never comes."""
-        if time_ns < self.end_ns:
-            return self.end_ns
-        last_ns = self.end_ns + self.patience_ns
-        return last_ns if time_ns < last_ns else _NEVER_NS
 
 
 _NEVER_NS = 1 << 62
@@ -243,21 +239,25 @@ class UntilProved(Struct, frozen=True):
     missing: frozenset[str] = frozenset()
     unproved: frozenset[str] = frozenset()
     run: Deadlines | None = None
+    needed_ns: int = 0
+    """Until when clients were needed for a fault."""
 
     def next(self, context: Context) -> Step | None:
         run = Deadlines.of(context.time_ns, self.seconds) if self.run is None else self.run
-        waits = self.unproved or (self.missing and context.time_ns < run.end_ns + run.patience_ns)
-        step = None if context.time_ns >= run.end_ns and not waits else self.generator.next(context)
-        if step is None:
+        end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, run.end_ns + run.patience_ns * bool(self.missing))
+        if context.time_ns >= end_ns:
+            return overtime(end_ns - run.end_ns).next(context)
+        if (step := self.generator.next(context)) is None:
             return None
         answer, generator = step
-        if isinstance(answer, Later) and answer.time_ns > (limit_ns := run.next_ns(context.time_ns)):
-            answer = Later(limit_ns)
-        return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, run)
+        if isinstance(answer, Later) and answer.time_ns > end_ns:
+            answer = Later(end_ns)
+        return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, run, self.needed_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
         generator = self.generator.update(context, event)
-        then = UntilProved(self.seconds, generator, self.missing, self.unproved, self.run)
+        needed_ns = context.time_ns + 1 if self.unproved else self.needed_ns
+        then = UntilProved(self.seconds, generator, self.missing, self.unproved, self.run, needed_ns)
         return then._after(event, is_complete=NEMESIS in context.free) if event.process == NEMESIS else then
 
     def _after(self, event: Event, is_complete: bool) -> UntilProved:
@@ -272,8 +272,13 @@ class UntilProved(Struct, frozen=True):
                 unproved=self.unproved | {name} if is_unproved else self.unproved - {name},
                 missing=self.missing - {name} if has_come else self.missing,
             )
-        has_ended = is_complete and not isinstance(outcome, Continued)
+        has_ended = is_complete and (not isinstance(outcome, Continued) or outcome.lifted)
         return replace(self, unproved=self.unproved - {name}) if has_ended else self
+
+
+def overtime(overtime_ns: int) -> Generator:
+    """Return the generator that notes how long clients have worked beyond the time limit, if at all, once they rest."""
+    return Synchronize(nemesis(operations([Template(OVERTIME, value=overtime_ns)] if overtime_ns else [])))
 
 
 def final_generator(faults: Sequence[RecurringFault]) -> Generator:
@@ -291,32 +296,7 @@ def lasting_generator(faults: Sequence[RecurringFault], random: Random) -> Gener
     return operations([Template(start_of(fault.fault.name), value=draw(fault, random)) for fault in faults])
 
 
-def closing_generator(faults: Sequence[RecurringFault]) -> Generator | None:
-    """Return the generator of what faults do once more at the end of a run; None if they do nothing."""
-    closing = {fault.fault.name: fault.fault.closing for fault in faults if fault.fault.closing is not None}
-    steps = [(Template(start_of(name), value=asked), Template(stop_of(name))) for name, asked in closing.items()]
-    return operations(chain.from_iterable(steps)) if steps else None
-
-
-# -- carrying out ------------------------------------------------------------------------------------------------------
-
-
-def handler(faults: Sequence[RecurringFault], controller: FaultController) -> Callable[[Event], Awaitable[Completion]]:
-    """Return what carries out these operations. A fault that could not be applied or undone completes with an error."""
-    kinds = {fault.fault.name: fault.fault for fault in faults}
-
-    async def handle(event: Event) -> Completion:
-        name = event.f.partition("-")[2]
-        try:
-            if event.f == stop_of(name):
-                return Completion(
-                    "info", value=await controller.end(name, only_if_proved=event.value == ONLY_IF_PROVED)
-                )
-            asked, resolved = request_in(event), event.value.get(RESOLVED)
-            recorded = None if resolved is None else kinds[name].recorded(resolved)
-            outcome = await controller.begin(kinds[name].requested(asked), recorded)
-            return Completion("info", value=msgspec.structs.replace(outcome, asked=asked))
-        except EnvironmentFailure as failure:
-            return Completion("info", error=str(failure))
-
-    return handle
+def closing_generator(names: Sequence[str]) -> Generator:
+    """Return the generator of what these faults do once more at the end of a run, all at the same time."""
+    starts = operations(Template(start_of(name), value=FAULTS[name].closing) for name in names)
+    return phases(starts, After(_CLOSING_S, operations(Template(stop_of(name)) for name in names)))

@@ -10,13 +10,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.escape import short
-from splitbrain.harness.generator import Generator, Step
+from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.record import (
+    OVERTIME,
     RESOLVED,
     RecordedFault,
     Skipped,
@@ -25,8 +27,10 @@ from splitbrain.harness.nemesis.record import (
     stop_of,
     tried_in_vain,
 )
-from splitbrain.harness.nemesis.schedule import Deadlines
+from splitbrain.harness.nemesis.schedule import Deadlines, overtime
 from splitbrain.harness.untrusted import Integer
+
+_MOST_OVERTIME_NS = 600_000_000_000
 
 
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -34,7 +38,8 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
     Without `end_ns` it lasts until the run ends. `asked` is the request: a word for each question, a number for each
     parameter that was given. `resolved` is the injection that it became; None to resolve it anew. A `lasting` fault
-    begins when all others are over, and stays in force while the cluster has to recover.
+    begins when all others are over, and stays in force while the cluster has to recover. `overtime_ns` is for how long
+    clients work beyond the time limit; a run that waited for its faults notes that at the first one.
     """
 
     fault: str
@@ -43,6 +48,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     asked: Mapping[str, object]
     resolved: Mapping[str, object] | None = None
     lasting: bool = False
+    overtime_ns: Integer = 0
 
 
 Schedule = tuple[FaultWindow, ...]
@@ -58,7 +64,11 @@ def recorded(events: Sequence[Event], lasting: Collection[str] = (), origin_ns: 
         origin_ns = events[0].time if events else 0
     faults = [_window(fault, origin_ns, fault.name in lasting) for fault in recorded_faults(events)]
     attempts = [_attempt(name, skipped, origin_ns) for name, skipped in tried_in_vain(events)]
-    return tuple(sorted([*faults, *attempts], key=lambda window: window.begin_ns))
+    windows = sorted([*faults, *attempts], key=lambda window: window.begin_ns)
+    overtime_ns = next((event.value for event in events if event.f == OVERTIME and event.process == NEMESIS), 0)
+    if windows and isinstance(overtime_ns, int):
+        windows[0] = replace(windows[0], overtime_ns=overtime_ns)
+    return tuple(windows)
 
 
 def _attempt(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
@@ -87,6 +97,8 @@ def problems(schedule: Sequence[FaultWindow]) -> list[str]:
             found.append(f"{where}: unknown fault; choose from {', '.join(FAULTS)}")
         elif problem := FAULTS[window.fault].problem(window.asked):
             found.append(f"{where}: {problem}")
+        if not 0 <= window.overtime_ns <= _MOST_OVERTIME_NS:
+            found.append(f"{where}: overtime_ns must be from 0 to {_MOST_OVERTIME_NS}")
         if not 0 <= window.begin_ns < _end_ns(window):
             found.append(f"{where}: must begin after the run does, and before its own end")
     for fault, windows in groupby(sorted(schedule, key=lambda window: window.fault), lambda window: window.fault):
@@ -121,10 +133,19 @@ class Script(Struct, frozen=True):
         return self
 
 
+def beside(operations: Generator, schedule: Sequence[FaultWindow], limit_s: float) -> Generator:
+    """Return the main phase of a run: the operations of clients, and these faults."""
+    both = AnyOf((operations, nemesis(generator(schedule))))
+    if overtime_ns := max((window.overtime_ns for window in schedule), default=0):
+        exactly_s = (int(limit_s * 1e9) + overtime_ns + 0.5) / 1e9  # it is rounded down
+        return Sequential((TimeLimit(exactly_s, both), overtime(overtime_ns)))
+    return TimeLimit(seconds(schedule, limit_s), both)
+
+
 def seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float:
     """Return how long clients are at work: until the time limit, or until faults that first came after it are over.
 
-    Such late faults are what random schedules have, within the deadlines of `nemesis.schedule`. Those that close a run
+    Older schedules have such late faults, and no `overtime_ns`. Those that close a run
     do not count: they come once more after it has recovered.
     """
     run = Deadlines.of(0, limit_s)
@@ -137,8 +158,9 @@ def seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float:
 
 
 def generator(schedule: Sequence[FaultWindow]) -> Generator:
-    """Return the generator of these faults, but for lasting ones. At the same instant, ends come before beginnings."""
-    moments = [moment for window in schedule if not window.lasting for moment in _moments(window)]
+    """Return the generator of these faults, but for lasting ones and strikes. Ends come before simultaneous starts."""
+    passing = [window for window in schedule if not (window.lasting or FAULTS[window.fault].is_triggered)]
+    moments = [moment for window in passing for moment in _moments(window)]
     return Script(tuple((time_ns, template) for time_ns, _, template in sorted(moments, key=lambda one: one[:2])))
 
 

@@ -208,6 +208,7 @@ def possible(
     environment: str,
     has_leader: bool = True,
     obstacles: Mapping[Capability, str] = MappingProxyType({}),
+    has_trace: bool = True,
 ) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
     """Return the faults that are possible in an environment, and those that are skipped, with the reason.
 
@@ -217,6 +218,11 @@ def possible(
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}
     for spec in specs:
+        if FAULTS[spec.name].is_triggered and not has_trace:
+            skipped[spec.name] = "the nodes write no Raft traces"
+            if spec.named:
+                raise UsageError(f"--nemesis {spec.name}: not possible: {skipped[spec.name]}")
+            continue
         needed = _needed(spec)
         lacking = {
             kind: obstacles.get(capability, f"{environment} lacks {capability} here")
@@ -232,7 +238,7 @@ def possible(
         skipped |= {_label(spec.name, kind): reason for kind, reason in lacking.items()}
         if kinds:
             # Of many kinds each comes less often, or there would be nothing left to see.
-            rarity = 1.0 if spec.named else max(1.0, len(FAULTS) / _CROWD)
+            rarity = 1.0 if spec.named else max(1.0, sum(not kind.is_triggered for kind in FAULTS.values()) / _CROWD)
             fault = RecurringFault(
                 FAULTS[spec.name], spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )
@@ -242,7 +248,7 @@ def possible(
 
 def is_skipped(name: str, skipped: Collection[str]) -> bool:
     """Return whether all kinds of a fault are among those that `possible` skipped."""
-    return all(_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
+    return name in skipped or all(_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
 
 
 def _label(name: str, kind: str) -> str:

@@ -1,7 +1,8 @@
 """The driver: carries out what the interpreter decides, on real or virtual time.
 
 It starts each operation on its thread, records both of its events, and wakes up when the next one is due. An operation
-begins when its thread is prepared for it: a client that is still connecting does not compete with anybody.
+begins when its thread is prepared for it: a client that is still connecting does not compete with anybody. The nemesis
+records its operations itself (`nemesis.operations`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Event
+from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Future, Runtime
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Later, Thread
@@ -80,9 +81,10 @@ class Driver:
         if thread in self._prepare:
             await self._prepare[thread]()
         invocation = replace(planned, time=self._runtime.now_ns())
-        self._recorder.record(invocation)
+        record = self._recorder.record if thread != NEMESIS else lambda event: None
+        record(invocation)
         completion = await self._handlers[thread](invocation)
-        self._recorder.record(self._interpreter.complete(planned, completion, self._runtime.now_ns()))
+        record(self._interpreter.complete(planned, completion, self._runtime.now_ns()))
         self._advance()
 
     def _wake_at(self, time_ns: int) -> None:

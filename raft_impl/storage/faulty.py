@@ -10,6 +10,7 @@ Appends and syncs come from two threads. The lock is held while data moves, neve
 """
 
 import errno
+import math
 from collections.abc import Callable
 from threading import RLock
 
@@ -33,6 +34,8 @@ class DiskSetting(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A volatile disk has written everything but the second half of the last write."""
     corrupt: bool = False
     """The largest file has a wrong bit in its middle whenever it is read."""
+    stall_at: int = 0
+    """If not 0, that sync from now on never ends, be it of a file or of the directory."""
 
 
 class DiskEvidence(msgspec.Struct):
@@ -54,6 +57,8 @@ class DiskEvidence(msgspec.Struct):
     """Reads of a file with a wrong bit."""
     problem: str | None = None
     """Why the requested setting is not in force."""
+    stalled: int = 0
+    """Syncs that never ended."""
 
 
 class DiskFaults:
@@ -75,6 +80,7 @@ class DiskFaults:
         self._wait = wait
         self._evidence = evidence
         self._report = report
+        self._syncs = 0  # since `stall_at` was set
         if evidence.held_bytes:
             evidence.lost_bytes, evidence.held_bytes = evidence.lost_bytes + evidence.held_bytes, 0
             report()
@@ -92,7 +98,12 @@ class DiskFaults:
     def check_sync(self) -> None:
         """Wait if the disk is slow; then raise EIO if syncs fail."""
         with self.lock:
-            if self.current().sync_delay_ms > 0:
+            setting = self.current()
+            self._syncs = self._syncs + 1 if setting.stall_at else 0
+            if self._syncs == setting.stall_at > 0:
+                self._evidence.stalled += 1
+                self._report()
+            if setting.sync_delay_ms > 0:
                 self._evidence.delayed += 1
                 self._report()
         self._wait(self._delay_ms)
@@ -115,7 +126,8 @@ class DiskFaults:
 
     def _delay_ms(self) -> float:
         with self.lock:
-            return self.current().sync_delay_ms
+            setting = self.current()
+            return math.inf if self._syncs >= setting.stall_at > 0 else setting.sync_delay_ms
 
 
 class _FaultyFile:
@@ -233,12 +245,12 @@ class FaultyFiles:
         self._open: list[_FaultyFile] = []
 
     def names(self) -> list[str]:
-        self._write_down()
+        self.write_down()
         return self._files.names()
 
     def read(self, name: str) -> bytes:
         with self._faults.lock:
-            self._write_down()
+            self.write_down()
             data = self._files.read(name)
             if not self._faults.current().corrupt or name != self._largest():
                 return data
@@ -251,7 +263,7 @@ class FaultyFiles:
     def create(self, name: str) -> File:
         with self._faults.lock:
             if not self._faults.current().volatile:
-                self._write_down()
+                self.write_down()
                 return self._opened(name, self._files.create(name))
             if name in [*self._files.names(), *(file.name for file in self._open if not file.has_name)]:
                 raise FileExistsError(errno.EEXIST, "file exists", name)
@@ -259,11 +271,11 @@ class FaultyFiles:
 
     def open(self, name: str) -> File:
         with self._faults.lock:
-            self._write_down()
+            self.write_down()
             return self._opened(name, self._files.open(name))
 
     def truncate(self, name: str, size: int) -> None:
-        self._write_down()
+        self.write_down()
         self._files.truncate(name, size)
 
     def replace(self, name: str, data: bytes) -> None:
@@ -275,7 +287,7 @@ class FaultyFiles:
         self._files.replace(name, data)
 
     def remove(self, name: str) -> None:
-        self._write_down()
+        self.write_down()
         self._files.remove(name)
 
     def sync_directory(self) -> None:
@@ -291,7 +303,8 @@ class FaultyFiles:
         self._open = [*(file for file in self._open if not file.closed), opened]
         return opened
 
-    def _write_down(self) -> None:
+    def write_down(self) -> None:
+        """Pass down everything held."""
         with self._faults.lock:
             for file in self._open:
                 if not file.closed:

@@ -119,11 +119,11 @@ class MemoryFiles:
 
 
 def _lose_pages(content: _Content, rng: random.Random, tear: bool) -> int:
-    """Lose a random subset of the unsynced pages; return the number of bytes lost."""
+    """Let each unsynced page survive whole, in part or not at all; return the number of bytes lost."""
     lost, end = 0, content.synced
     for start in range(content.synced, len(content.data), PAGE_BYTES):
         stop = min(start + PAGE_BYTES, len(content.data))
-        kept = rng.randint(0, stop - start) if tear and rng.random() < 0.7 else 0
+        kept = rng.choice((0, rng.randint(0, stop - start), stop - start)) if tear else 0
         content.data[start + kept : stop] = bytes(stop - start - kept)
         lost += stop - start - kept
         end = start + kept if kept else end

@@ -92,7 +92,7 @@ def test_it_ends_when_the_generator_is_exhausted_and_every_operation_has_complet
 
 
 def test_it_drives_one_generator_after_the_other_into_one_history(bench, tmp_path):
-    events = bench(lambda event: 0.1).drive(clients(operations([Template("a")])), nemesis(operations([Template("n")])))
+    events = bench(lambda event: 0.1).drive(clients(operations([Template("a")])), clients(operations([Template("n")])))
     assert [(event.index, event.f) for event in events] == [(0, "a"), (1, "a"), (2, "n"), (3, "n")]
     lines = (tmp_path / "history.jsonl").read_text().splitlines()
     assert [json.loads(line)["f"] for line in lines] == ["a", "a", "n", "n"]
@@ -104,9 +104,10 @@ def test_nothing_to_do_is_done_at_once(bench):
 
 def test_it_starts_what_is_due_while_a_slow_operation_goes_on(bench):
     slow = AnyOf((nemesis(operations([Template("slow")])), Limit(50, clients(Stagger(0.01, endless())))))
-    events = bench(lambda event: 60 if event.f == "slow" else 0.001).drive(slow)
-    assert [event.f for event in events[1:-1]] == ["a"] * 100
-    assert events[-2].time < 2_000_000_000 < events[-1].time
+    one = bench(lambda event: 60 if event.f == "slow" else 0.001)
+    events = one.drive(slow)
+    assert [event.f for event in events] == ["a"] * 100
+    assert events[-1].time < 2_000_000_000 < one.environment.now_ns()
 
 
 def test_it_asks_the_interpreter_only_when_something_may_have_changed(bench):

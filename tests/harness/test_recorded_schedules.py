@@ -1,4 +1,4 @@
-"""A recorded schedule repeats its run: with the same seed, clients see exactly the same."""
+"""A recorded schedule repeats its run: with the same seed, the history and the traces are the same, byte for byte."""
 
 from __future__ import annotations
 
@@ -6,23 +6,18 @@ import msgspec
 import pytest
 
 from splitbrain import simulate
-from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.nemesis.script import FaultWindow
 from sweeps import sweep
 
 
-def seen_by_clients(run):
-    """Return all events of clients. Their places in the history depend on when the nemesis was asked for its faults."""
-    return [msgspec.structs.replace(event, index=0) for event in run.events if event.process != NEMESIS]
-
-
 def assert_repeated(seed, nemesis, seconds):
-    first = simulate(seed=seed, nemesis=nemesis, interval=2, time_limit=seconds, rate=50)
+    first = simulate(seed=seed, nemesis=nemesis, interval=2, time_limit=seconds, rate=20)
     # As a test that was exported has it: what was written is read again.
     schedule = msgspec.convert(msgspec.to_builtins(first.schedule), tuple[FaultWindow, ...])
-    again = simulate(seed=seed, schedule=schedule, time_limit=seconds, rate=50)
+    again = simulate(seed=seed, schedule=schedule, time_limit=seconds, rate=20)
     assert len(first.schedule) > 2
-    assert seen_by_clients(again) == seen_by_clients(first)
+    assert again.events == first.events
+    assert again.results.digest == first.results.digest
 
 
 @pytest.mark.parametrize("seed", sweep(range(30), 2))
@@ -31,7 +26,8 @@ def test_with_all_faults(seed):
 
 
 @pytest.mark.parametrize(
-    "nemesis", ["transfer:interval=1,partition", "membership,partition,kill:leader", "partition,kill:leader:lasting"]
+    "nemesis",
+    ["transfer:interval=1,partition", "membership,partition,kill:leader", "partition,kill:leader:lasting", "events"],
 )
 def test_with_faults_that_ask_the_cluster_for_something_or_never_end(nemesis):
     assert_repeated(5, nemesis, 8)

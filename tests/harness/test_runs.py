@@ -85,11 +85,11 @@ def test_a_run_directory_holds_all_that_is_needed_to_judge_it_again(run_test):
 
 
 def test_at_the_end_every_fault_is_healed_and_every_register_is_read(run_test):
-    _, directory = run_test(definition(4, time_limit_s=5.0))
+    results, directory = run_test(definition(4, time_limit_s=5.0))
     events = [json.loads(line) for line in directory.history.read_text().splitlines()]
-    heals = [event["index"] for event in events if event["process"] == NEMESIS][-8:]
-    last = [event["f"] for event in events if event["index"] in heals]
-    assert last == [f for name in ALL.split(",") for f in [f"stop-{name}"] * 2]
+    heals = [event["index"] for event in events if event["process"] == NEMESIS]
+    assert {row.fault for row in results.faults} == set(ALL.split(","))
+    assert all(row.end is not None for row in results.faults)
     keys = {event["key"] for event in events if event["process"] != NEMESIS}
     read = {
         event["key"] for event in events if event["index"] > heals[-1] and (event["type"], event["f"]) == ("ok", "read")

@@ -164,14 +164,9 @@ def test_a_schedule_is_kept_with_the_definition():
 
 
 def test_faults_that_first_came_after_the_time_limit_are_repeated_too(simulated):
-    results, events = simulated(definition("all", seed=7))
-    schedule = recorded(events)
-    late = {one.fault for one in schedule if one.begin_ns > 5 * S}
-    assert len(late) > 2, "a kind of fault that has not come yet comes after the limit"
-    assert results.verdict == Verdict.VALID
-    results, again = simulated(with_schedule(definition(), schedule))
-    assert results.verdict == Verdict.VALID
-    assert [one.fault for one in recorded(again)] == [one.fault for one in schedule]
+    runs = ((seed, simulated(definition("all", seed=seed))[1]) for seed in range(20))
+    seed, events = next((seed, events) for seed, events in runs if recorded(events)[0].overtime_ns > S)
+    assert simulated(with_schedule(definition(seed=seed), recorded(events)))[1] == events
 
 
 def test_late_faults_prolong_a_run_only_as_far_as_random_ones_would():

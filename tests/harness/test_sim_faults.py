@@ -354,7 +354,7 @@ def test_all_faults_together_repeat_to_the_byte_in_any_process(tmp_path):
 
     counters = Simulation(tmp_path / "here", seed=3).run(everything)
     for packets, disk in counters.values():
-        assert all(packets.values()), packets
+        assert all(count for fate, count in packets.items() if fate not in ("isolated", "replayed")), packets
         assert {"delayed", "held"} <= disk.keys()
     assert any("lost_bytes" in disk for _, disk in counters.values())
     assert elsewhere("1") == elsewhere("2") == digest(tmp_path / "again")

@@ -6,6 +6,7 @@ use as well.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -22,6 +23,10 @@ _SLOW_SYNC = 0.01
 _SLOW_SYNC_NS = 20_000_000
 
 
+class PowerFailedError(Exception):
+    """The node has reached the step of a sync at which its power fails."""
+
+
 class SimDisk:
     """One node's disk. `seen` counts what faults did to writes, as the file `*.seen` of a real node does.
 
@@ -34,6 +39,7 @@ class SimDisk:
         self._random = random
         self._sound = sound
         self._below = MemoryFiles()
+        self._layer: faulty.FaultyFiles | None = None
         self._in_force = faulty.DiskSetting()
         self._delay_ns = 0
         self._sync: tuple[int, Callable[[Any], None], Any] | None = None
@@ -43,7 +49,8 @@ class SimDisk:
         if self._sound:
             return self._below
         faults = faulty.DiskFaults(lambda: self._in_force, _no_wait, self.seen, _no_report)
-        return faulty.FaultyFiles(self._below, faults)
+        self._layer = faulty.FaultyFiles(self._below, faults)
+        return self._layer
 
     def wipe(self) -> None:
         """Remove all files. The process must have ended."""
@@ -54,7 +61,7 @@ class SimDisk:
         assert not self._sound or setting == DiskSetting(), "the disk was made without faults"
         # The delay passes in virtual time, before the sync, so the file layer must not add one.
         self._in_force = faulty.DiskSetting(
-            0.0, setting.sync_error, setting.full, setting.volatile, setting.torn, setting.corrupt
+            0.0, setting.sync_error, setting.full, setting.volatile, setting.torn, setting.corrupt, setting.stall_at
         )
         self._delay_ns = int(setting.sync_delay_ms * 1e6)
         if self._sync is not None:
@@ -69,7 +76,10 @@ class SimDisk:
 
     def process_killed(self) -> None:
         """Lose what a torn disk has not synced, but for some of its pages."""
+        layer, self._layer = self._layer, None
         if self._in_force.torn:
+            if layer is not None:
+                layer.write_down()
             self.lose_power()
 
     def lose_power(self) -> None:
@@ -90,7 +100,9 @@ class SimDisk:
 
 
 def _no_wait(delay_ms: Callable[[], float]) -> None:
-    """Return at once: `after_sync` has already waited in virtual time."""
+    """Return at once: `after_sync` has already waited in virtual time. Nothing can wait for ever."""
+    if delay_ms() == math.inf:
+        raise PowerFailedError
 
 
 def _no_report() -> None:

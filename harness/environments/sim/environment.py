@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -36,6 +36,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.raft_impl.mutants import UnknownMutantError, find
 from splitbrain.raft_impl.node import NodeConfig
+from splitbrain.raft_impl.trace import TraceRecord
 
 _MS_NS = 1_000_000
 
@@ -69,6 +70,7 @@ class SimEnvironment(SimRuntime, Environment):
         self.servers: dict[Node, SimServer] = {}
         self._traces: list[SimTraceFile] = []
         self._next_connection = 0
+        self._followed: dict[str, Callable[[Node, str, int], None]] = {}
         self.members = Members(self, system)
 
     @classmethod
@@ -93,8 +95,14 @@ class SimEnvironment(SimRuntime, Environment):
     def _server(self, node: Node) -> SimServer:
         trace = SimTraceFile(self._directory / node / "trace.jsonl", self._digest.add)
         self._traces.append(trace)
+
+        def add(record: TraceRecord) -> None:
+            trace.add(record)
+            if record.kind in self._followed:
+                self._followed[record.kind](node, record.kind, self._loop.now_ns)
+
         config = self._config(node, self.nodes)
-        return SimServer(config, self._loop, self.network, self._seed, trace.add, self._sound_disks)
+        return SimServer(config, self._loop, self.network, self._seed, add, self._sound_disks)
 
     def _config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
         return NodeConfig(
@@ -144,6 +152,12 @@ class SimEnvironment(SimRuntime, Environment):
     async def cut(self, grudge: Grudge) -> None:
         self.network.cut(grudge)
 
+    async def isolate(self, node: Node | None) -> None:
+        self.network.isolate(node, self.nodes)
+
+    async def replay(self, node: Node, within_s: float) -> bool:
+        return self.servers[node].replay(int(within_s * 1e9))
+
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
         self.network.cut_clients(nodes)
 
@@ -184,9 +198,13 @@ class SimEnvironment(SimRuntime, Environment):
             measured=(
                 Slowdown(server.stopped_share),
                 self.network.queue_counts(node),
-                DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread),
+                DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread, stalled=disk.stalled),
             ),
+            member=server.member,
         )
+
+    def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
+        self._followed = dict.fromkeys(kinds, notify)
 
     async def endings(self, node: Node) -> list[Ending]:
         return self.servers[node].endings

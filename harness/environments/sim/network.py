@@ -47,6 +47,8 @@ class SimNetwork:
         self._links = _Streams(seed, "link")
         self._shapes = _Streams(seed, "shape")
         self._grudge: Grudge = {}
+        self._probed: set[tuple[Node, Node]] = set()
+        self._isolated: Node | None = None
         self._deaf: frozenset[Node] = frozenset()
         self._shaped: dict[tuple[Node, Node], ShapedLink] = {}
         self.loses_requests = False
@@ -61,7 +63,13 @@ class SimNetwork:
         """Drop packets along the grudge, which replaces the previous one."""
         touched = {*self._grudge, *grudge}
         self._grudge = grudge
+        self._probed.clear()
         self._count_anew(touched)
+
+    def isolate(self, node: Node | None, nodes: Iterable[Node]) -> None:
+        """Drop all packets between the node and the other `nodes`; None lifts it."""
+        self._isolated = node
+        self._count_anew(nodes)
 
     def cut_clients(self, nodes: Iterable[Node]) -> None:
         """Drop what clients send to these nodes, and no others; replies still reach the clients."""
@@ -73,9 +81,10 @@ class SimNetwork:
         return node in self._deaf
 
     def probe(self, source: Node, destination: Node) -> bool:
-        """Return whether partitions let packets through, and count those of the harness that they drop."""
+        """Return whether partitions let packets through. One probe counts on each link, however often we look."""
         is_cut = source in self._grudge.get(destination, ())
-        self.counts[destination].probes += is_cut
+        self.counts[destination].probes += is_cut and (source, destination) not in self._probed
+        self._probed.add((source, destination))
         return not is_cut
 
     def shape(self, node: Node, sources: Iterable[Node], traffic: Traffic) -> None:
@@ -100,6 +109,8 @@ class SimNetwork:
         counts, kinds = self.counts[node], dict[PacketFilter, int]()
         if self._grudge.get(node):
             kinds[PacketFilter.CUT] = counts.dropped
+        if self._isolated:
+            kinds[PacketFilter.ISOLATE] = counts.isolated
         if node in self._deaf:
             kinds[PacketFilter.CUT_CLIENTS] = counts.refused
         if any(destination == node for _, destination in self._shaped):
@@ -118,7 +129,7 @@ class SimNetwork:
     def queue_counts(self, node: Node) -> QueueCounts:
         """Return what shaped links have done to packets for the node, as a real packet queue would report it."""
         counts = self.counts[node]
-        return QueueCounts(True, counts.delayed, counts.lost, counts.duplicated, counts.reordered)
+        return QueueCounts(True, counts.delayed, counts.lost, counts.duplicated, counts.reordered, counts.replayed)
 
     # -- packets
 
@@ -127,8 +138,8 @@ class SimNetwork:
         chance, after = self._links[source, destination].random, self._loop.after
 
         def arrive(packet: bytes) -> None:
-            if self._grudge or self._shaped:
-                self._filter(source, destination, deliver, packet)
+            if self._grudge or self._shaped or self._isolated:
+                self.arrive(source, destination, deliver, packet)
             else:
                 deliver(packet)
 
@@ -150,10 +161,12 @@ class SimNetwork:
         """Call `deliver(packet)` when the node's packet arrives at a client, which is certain."""
         self._loop.after(self._client_delay_ns(node), deliver, packet)
 
-    def _filter(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> None:
+    def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> None:
         """Do to an arriving packet what the faults in force do."""
-        if source in self._grudge.get(destination, ()):
-            self.counts[destination].dropped += 1
+        is_cut, is_isolated = source in self._grudge.get(destination, ()), self._isolated in (source, destination)
+        if is_cut or is_isolated:
+            self.counts[destination].dropped += is_cut
+            self.counts[destination].isolated += is_isolated
         elif (link := self._shaped.get((source, destination))) is not None:
             for delay_ns in link.delays_ns(self._loop.now_ns, len(packet) + _HEADER_BYTES):
                 self._loop.after(delay_ns, deliver, packet)
@@ -209,6 +222,9 @@ class PacketCounts(msgspec.Struct):
     duplicated: int = 0
     reordered: int = 0
     """Overtook an earlier packet."""
+    isolated: int = 0
+    """Dropped because its sender or this node was isolated."""
+    replayed: int = 0
 
 
 class ShapedLink:

@@ -17,13 +17,13 @@ from splitbrain.raft_impl.node import Tuning
 
 Settings = dict[str, int | str]
 
-SIMULATED: Final[Settings] = {"snapshot_entries": 250}
-"""The settings of simulated nodes that differ from those of real ones: each run of some seconds tests snapshots, and a
-restarted node need not repeat the whole run."""
+SIMULATED: Final[Settings] = {"snapshot_entries": 250, "segment_bytes": 500}
+"""The settings of simulated nodes that differ from those of real ones: each run of some seconds tests snapshots and
+new segments, and a restarted node need not repeat the whole run."""
 
 _DRAWN: Final[Mapping[str, tuple[int, ...]]] = {
-    "snapshot_entries": (20, 100, 500),
-    "segment_bytes": (2_000, 50_000),
+    "snapshot_entries": (5, 20, 100),
+    "segment_bytes": (100, 2_000, 50_000),
     "chunk_bytes": (100, 5_000),
     "apply_per_tick": (2, 5),
 }

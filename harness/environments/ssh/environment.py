@@ -38,7 +38,7 @@ class SshEnvironment(AgentEnvironment):
     """Real processes on other people's machines, which need python3, and root or a sudo without a password."""
 
     name: ClassVar[str] = "ssh"
-    capabilities = frozenset(Capability) - {Capability.CPU_QUOTA}
+    capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
 
     def __init__(
         self,

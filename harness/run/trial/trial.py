@@ -22,7 +22,6 @@ from splitbrain.harness.run.trial import calls, files, nodes
 from splitbrain.harness.run.trial.bench import Absent, Bench, Change, Untried
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.first_calls import BrokenClients
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
@@ -133,7 +132,7 @@ class Trial(Session):
     async def _compete(self) -> Sequence[Event]:
         """Return what several clients saw who worked at the same time."""
         workers = [self._worker(thread) for thread in range(self.test.concurrency)]
-        driver = self._driver(Cluster(self.environment, self.system), [], workers)
+        driver = self._driver(workers)
         pace = replace(self._pace, nodes=max(_NODES, len(self.test.nodes)))
         await driver.drive(TimeLimit(_COMPETE_S, self._workload.generator(pace)))
         await self._serve_all(driver, self._after_ns(_SERVE_S))

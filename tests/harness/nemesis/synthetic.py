@@ -14,7 +14,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault, Injection, Observations
 from splitbrain.harness.nemesis.schedule import draw
 from splitbrain.harness.nemesis.specs import RecurringFault
-from splitbrain.harness.nemesis.targets import View
+from splitbrain.harness.nemesis.targets import Trigger, View
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.cluster import ClusterObservation
 
@@ -102,7 +102,8 @@ def random_view(random: Random) -> View:
     """Return a cluster of one to seven nodes in any state."""
     nodes = names(random.randint(1, 7))
     held = frozenset(node for node in nodes if random.random() < 0.2)
-    return View(nodes, random_observation(random, nodes), random.choice([None, *nodes]), held)
+    trigger = Trigger(random.choice(nodes), "vote", 0.5)
+    return View(nodes, random_observation(random, nodes), random.choice([None, *nodes]), held, trigger=trigger)
 
 
 # Drawn from a seed: drawing hundreds of small values one by one would take hypothesis most of a test's time.
@@ -124,6 +125,7 @@ EFFECTIVE = {
 """A node at which a fault does everything it should. Faults that are not listed are tested in the simulator only."""
 
 KINDS = [(FAULTS[name], kind) for name in EFFECTIVE for kind in FAULTS[name].choices.get("kind", ("",))]
+KINDS.remove((FAULTS["packets"], "replay"))
 every_kind = pytest.mark.parametrize(
     ("fault", "kind"), KINDS, ids=lambda value: value if isinstance(value, str) else ""
 )

@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import Injection, NodeFault
 from splitbrain.harness.nemesis.partition import Cut
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
-from splitbrain.harness.nemesis.targets import NothingToHit
+from splitbrain.harness.nemesis.targets import NothingToHit, Trigger
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from synthetic import requested
@@ -377,7 +377,9 @@ def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, 
 
     async def test():
         it.environment.spawn(work())
-        begun = await it.controller.begin(requested(fault, **leader, **({"kind": kind} if kind else {}), **size))
+        begun = await it.controller.begin(
+            requested(fault, **leader, **({"kind": kind} if kind else {}), **size), trigger=Trigger("n1", "vote", 0.0)
+        )
         assert isinstance(begun, Begun)
         await it.environment.sleep(1)
         ended = await it.controller.end(name)

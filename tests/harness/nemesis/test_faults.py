@@ -67,7 +67,7 @@ def test_only_nodes_are_hit_that_are_up_and_not_held_by_another_fault(fault, vie
     try:
         injected = requested(fault, seed).resolve(view, Random(seed))
     except NothingToHit:
-        assert not possible.up
+        assert not possible.up or fault.is_triggered or requested(fault, seed).kind == "swap"
     else:
         assert set(injected.nodes) <= set(possible.up) <= set(view.up)
 
@@ -128,7 +128,11 @@ def test_given_parameters_are_used():
     assert traffic == Traffic(delay_ms=20, jitter_ms=10, loss=0.5)
 
 
-@given(st.sampled_from(sorted(FAULTS["packets"].choices["kind"])), st.floats(0, 100), st.floats(0, 100) | st.none())
+@given(
+    st.sampled_from(sorted(FAULTS["packets"].choices["kind"].keys() - {"replay"})),
+    st.floats(0, 100),
+    st.floats(0, 100) | st.none(),
+)
 def test_jitter_never_exceeds_the_delay_since_no_queue_could_do_that(kind, delay_ms, jitter_ms):
     given = {"delay": delay_ms} | ({} if jitter_ms is None else {"jitter": jitter_ms})
     traffic = of_kind(FAULTS["packets"], kind, **given).traffic
@@ -139,7 +143,9 @@ def test_clocks_jump_and_drift_in_both_directions():
     random = Random(1)
     jumps = [bump_ms(random) for _ in range(500)]
     assert {jump > 0 for jump in jumps} == {True, False}
-    assert all(57 <= abs(jump) <= 288_000 for jump in jumps)
+    assert all(57 <= abs(jump) <= 36_000_000 for jump in jumps)
+    assert max(jumps) > 3_600_000
+    assert min(abs(bump_ms(random, 1)) for _ in range(500)) < 2
     assert all(50 <= abs(skew_ms(random)) <= 2000 for _ in range(500))
     rates = [drift(random) for _ in range(500)]
     assert all(0.2 <= rate <= 5 and abs(rate - 1) > 0.08 for rate in rates)
@@ -198,7 +204,7 @@ def test_undoing_a_fault_restores_its_nodes(name):
 def test_a_disk_is_repaired_before_its_node_starts_but_after_what_it_held_is_lost(kind):
     injected = of_kind(FAULTS["disk"], kind, target="one")
     (node,) = injected.nodes
-    death = [("kill", node)] if kind in ("lose", "torn", "corrupt") else []
+    death = [("kill", node)] if kind in ("lose", "torn", "corrupt", "fail-lose") else []
     assert done_by(injected.undo) == [*death, ("set_disk", node, DiskSetting()), ("start", node)]
 
 

@@ -7,10 +7,12 @@ from random import Random
 
 import pytest
 
+from splitbrain import simulate
 from splitbrain.checkers.raft.invariants import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.members import node_of, successor
 from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.ledger import NoLedger
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
@@ -73,6 +75,31 @@ def test_whoever_comes_back_has_a_new_name(simulated, kind, during):
         return await members(cluster)
 
     assert sum("/" in name for name in simulated(test)) in (1, 2)
+
+
+def test_two_live_members_are_swapped_in_one_change(simulated, tmp_path):
+    async def test(cluster, controller):
+        begun = await controller.begin(requested(MEMBERSHIP, kind="swap", target="leader"))
+        await cluster.environment.sleep(5)
+        assert is_proved((await controller.end("membership")).evidence)
+        return begun.nodes
+
+    nodes = simulated(test, count=5)
+    (stays,) = set(names(5)) - set(nodes)
+    trace = map(json.loads, (tmp_path / stays / "trace.jsonl").read_text().splitlines())
+    joint = [(set(one["outgoing"]), set(one["config"])) for one in trace if "outgoing" in one]
+    assert ({stays, *nodes[:2]}, {stays, *map(successor, nodes[2:])}) in joint
+
+
+@pytest.mark.parametrize(("error", "verdict"), [(None, "invalid"), (EnvironmentFailure("n1 is lost"), "unknown")])
+def test_a_change_that_never_ends_is_blamed_on_the_cluster_unless_a_machine_failed(error, verdict, monkeypatch):
+    async def never(*_):
+        if error:
+            raise error
+        return False
+
+    monkeypatch.setattr(Raft, "change_members", never)
+    assert simulate(seed=1, nodes=3, rate=10, time_limit=3, nemesis="membership:replace").verdict == verdict
 
 
 def test_a_change_without_a_majority_goes_on_until_there_is_one(simulated):

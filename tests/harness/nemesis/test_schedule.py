@@ -11,11 +11,14 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.environments.sim.loop import Loop
+from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.kill import Killed, KillFault
+from splitbrain.harness.nemesis.operations import Nemesis
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.schedule import (
     ONLY_IF_PROVED,
@@ -25,7 +28,6 @@ from splitbrain.harness.nemesis.schedule import (
     draw,
     final_generator,
     generator,
-    handler,
 )
 from splitbrain.harness.nemesis.specs import RecurringFault
 
@@ -271,7 +273,7 @@ def test_each_choice_is_drawn_by_weight_from_the_given_stream(fault):
     for question, words in fault.fault.choices.items():
         counts = Counter(request[question] for request in requests)
         total = sum(words.values())
-        assert counts.keys() == words.keys()
+        assert counts.keys() == {word for word in words if words[word]}
         assert all(count == pytest.approx(3000 * words[word] / total, rel=0.5) for word, count in counts.items())
     assert draw(fault, Random(5)) == draw(fault, Random(5))
 
@@ -297,10 +299,10 @@ class FakeController:
         self.error = error
         self.calls = []
 
-    async def begin(self, fault, recorded=None):
+    async def begin(self, fault, recorded, announce, trigger):
         return self._called(Begun(), "begin", fault, recorded)
 
-    async def end(self, name, *, only_if_proved=False):
+    async def end(self, name, announce, *, only_if_proved=False):
         return self._called(Ended(), "end", name, only_if_proved)
 
     def _called(self, outcome, *call):
@@ -312,7 +314,7 @@ class FakeController:
 
 def carried_out(controller, f, value=None):
     event = Event(index=0, time=0, type="info", process=NEMESIS, f=f, value=value)
-    return asyncio.run(handler(recurring("kill", "pause"), controller)(event))
+    return asyncio.run(Nemesis(SimRuntime(Loop()), controller, [].append).handle(event))
 
 
 def test_operations_are_carried_out_by_the_controller():

@@ -27,7 +27,9 @@ def items(draw, fault):
     words = list(said.values())
     kind = said.get("kind")
     for name, parameter in fault.parameters.items():
-        if draw(st.booleans()) and (fault.name == "packets" or fault.kind_of.get(name) in (None, kind)):
+        if draw(st.booleans()) and (
+            (fault.name == "packets" and kind != "replay") or fault.kind_of.get(name) in (None, kind)
+        ):
             low, high = max(parameter.least, -1e9), min(parameter.most, 1e9)
             high = 0 if name == "jitter" else high
             words.append(f"{name}={parameter.write(draw(st.floats(low, high, allow_nan=False)))}")
@@ -130,7 +132,7 @@ def test_a_fault_that_came_with_all_is_rarer_than_one_that_was_named():
     (alone,), _ = possible(parse_nemesis("kill", 4.0), EVERYTHING, "sim")
     of_all = next(one for one in possible(parse_nemesis("all", 4.0), EVERYTHING, "sim")[0] if one.fault.name == "kill")
     assert (alone.interval_s, alone.rarity) == (4.0, 1.0)
-    assert (of_all.interval_s, of_all.rarity) == (4.0, len(FAULTS) / 4)
+    assert (of_all.interval_s, of_all.rarity) == (4.0, 3.0)
 
 
 def test_nothing_is_skipped_where_everything_is_possible():
@@ -158,7 +160,7 @@ def test_an_impossible_fault_is_an_error_if_named_and_skipped_if_not(fault):
 def test_a_fault_is_narrowed_to_its_possible_kinds():
     without = EVERYTHING - {Capability.PACKET_QUEUE, Capability.CLOCK_RATE}
     (packets, clock), skipped = possible(parse_nemesis("packets,clock", 5.0), without, "local")
-    assert packets.kinds == ("loss", "duplicate")
+    assert packets.kinds == ("loss", "duplicate", "replay")
     assert clock.kinds == ("offset", "step")
     assert set(skipped) == {"packets:delay", "packets:reorder", "packets:rate", "clock:rate", "clock:strobe"}
     with pytest.raises(UsageError, match=r"packets:delay:.*lacks packet-queue"):

@@ -1,0 +1,65 @@
+"""The lookout: follows the traces of the nodes, and picks the records after which `events` strikes."""
+
+from __future__ import annotations
+
+from collections import deque
+from random import Random
+
+from splitbrain.harness.environments.base import FaultActions, Future, Node
+from splitbrain.harness.nemesis.events import ANY, RARE
+from splitbrain.harness.nemesis.targets import Trigger
+
+_SPREAD_S = 0.002
+"""The longest wait after a record. Most are far shorter: a message or a sync takes a fraction of a millisecond."""
+
+_STALE_NS = 100_000_000
+"""News of a real node that is older than this is ignored. That of a simulated one comes at once."""
+
+_REMEMBERED = 64
+
+
+class Lookout:
+    """Watches for records from the first call of `next` until `close`."""
+
+    def __init__(self, environment: FaultActions, random: Random) -> None:
+        self._environment = environment
+        self._random = random
+        self._seen: deque[tuple[Node, str, int]] = deque(maxlen=_REMEMBERED)
+        self._news: Future[None] | None = None
+        self._followed: set[str] = set()
+        self._is_closed = False
+
+    async def next(self, wanted: str, until_ns: int) -> Trigger | None:
+        """Return a record that was written just now; None if none is before the deadline."""
+        environment = self._environment
+        chances = RARE if wanted == ANY else {wanted: 1.0}
+        if self._followed != chances.keys() and not self._is_closed:
+            self._followed = set(chances)
+            environment.follow(list(chances), self._note)
+        stale_ns = _STALE_NS if environment.origin else 0
+        until_ns -= int(_SPREAD_S * 1e9) + 1
+        environment.call_at(until_ns, self._wake)
+        while environment.now_ns() < until_ns:
+            if not self._seen:
+                self._news = environment.future()
+                await self._news
+                continue
+            node, kind, time_ns = self._seen.popleft()
+            if environment.now_ns() - time_ns <= stale_ns and self._random.random() < chances.get(kind, 0):
+                # Never at the very instant of the record: a schedule could not say which of the two comes first.
+                await environment.sleep(max(1e-6, self._random.random() ** 4 * _SPREAD_S))
+                return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6)
+        return None
+
+    def close(self) -> None:
+        self._is_closed = True
+        if self._followed:
+            self._environment.follow((), self._note)
+
+    def _note(self, node: Node, kind: str, time_ns: int) -> None:
+        self._seen.append((node, kind, time_ns))
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._news is not None and not self._news.done():
+            self._news.set_result(None)
