@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import time
 from pathlib import Path
 
 import msgspec
@@ -55,6 +56,7 @@ class Failure(msgspec.Struct, frozen=True):
     at_ns: int | None
     leader: str | None
     doubt: str | None
+    cpu_s: float
 
     @property
     def rank(self) -> tuple[float, ...]:
@@ -70,6 +72,7 @@ def attempt(target: Target, test: Test, hurry: bool = True) -> Failure | None:
     """Return the failure if the test shows it. In a `hurry`, one that shows only late in the recovery is missed."""
     quick = replace(test, recovery_limit_s=_SHORT_RECOVERY_S) if hurry else test
     issued: list[ScheduledOperation] = []
+    began_s = time.process_time()
     with tempfile.TemporaryDirectory() as scratch:
         run = Path(scratch)
         results = _simulated(validated(quick, runs_own_code=True), run, issued)
@@ -81,7 +84,7 @@ def attempt(target: Target, test: Test, hurry: bool = True) -> Failure | None:
         at_ns, leader = violation_ns(run, target), timeline.first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
-    return Failure(test, spelled_out, size, at_ns, leader, _doubt(test, results))
+    return Failure(test, spelled_out, size, at_ns, leader, _doubt(test, results), time.process_time() - began_s)
 
 
 def violation_ns(run: Path, target: Target) -> int | None:

@@ -29,7 +29,10 @@ _SMALL = {"faults": 3, "operations": 12, "nodes": 4}
 """What a reader takes in at a glance. No further round begins once a failure is that small."""
 
 _RESERVE = 0.1
-"""The share of the budget for the last check of the faults, and for the run that is kept."""
+"""The share of the budget for the last check of the faults."""
+
+_OVERRUN = 0.1
+"""The share of the budget by which the last candidates of a stage may outlast it."""
 
 _FIRST_STAGE_S = 3.0
 _GROWTH = 1.3
@@ -38,7 +41,7 @@ _MOST_SEEDS = 200
 Step = Callable[[Failure], Iterable[Test]]
 
 
-def still_large(size: Size) -> list[str]:
+def _still_large(size: Size) -> list[str]:
     """Return what is not small yet, such as `7 faults`."""
     return [f"{getattr(size, name)} {name}" for name, most in _SMALL.items() if getattr(size, name) > most]
 
@@ -50,15 +53,14 @@ class Search:
         self, original: Original, simulators: Simulators, budget_s: float, report: Callable[[Search], None]
     ) -> None:
         self.best: Failure | None = None
-        self.repeated: Failure | None = None
-        """The recorded run itself, if it failed again."""
-        self.is_minimal = False
+        self._repeated: Failure | None = None
+        self._is_minimal = False
         self._ended: Ending = "interrupted"
-        self.simulators = simulators
+        self._simulators = simulators
         self._original = original
         self._target = original.target
         self._budget_s = budget_s
-        self._search_s = self._deadline_s = budget_s * (1 - _RESERVE)
+        self._deadline_s = 0.0
         self._report = report
         self._random = Random(original.test.seed)
         self._sketched = count()
@@ -67,10 +69,10 @@ class Search:
 
     def run(self) -> None:
         recorded, at_ns = self._original.test, self._original.at_ns
-        self._stage(self._budget_s / 3)
+        self._stage(self._budget_s / 4)
         for test in self._original.repeats:
-            self.repeated = self.repeated or self._first([test], within_s=self._deadline_s)
-        at_ns = self.repeated.at_ns if self.repeated else at_ns
+            self._repeated = self._repeated or self._first([test])
+        at_ns = self._repeated.at_ns if self._repeated else at_ns
         for turn in count():
             stage_s, seeds = _FIRST_STAGE_S * _GROWTH**turn, 2 + 2 * turn
             earlier = self.best
@@ -82,38 +84,38 @@ class Search:
                 self._first(self._reruns(recorded))
             if self.best is earlier or not self._is_small():
                 self._reduce(self.best, stage_s, seeds)
-            if self._is_small() or self.simulators.cpu_s >= self._search_s:
+            if self._is_small() or self._simulators.cpu_s >= self._search_s:
                 break
-        is_done = self.simulators.cpu_s < self._search_s
+        is_done = self._simulators.cpu_s < self._search_s
         self._make_minimal()
         self._ended = "done" if is_done else "budget"
 
     def summary(self) -> Summary:
         """Return what was achieved so far, without what only the run that is kept can tell."""
         before = self._original.size
-        if before.operations is None and self.repeated is not None:
-            before = replace(before, operations=self.repeated.size.operations)
+        if before.operations is None and self._repeated is not None:
+            before = replace(before, operations=self._repeated.size.operations)
         return Summary(
             recorded_signature=self._target.signature,
             before=before,
             after=self.best.size if self.best else None,
-            minimal=self.is_minimal,
+            minimal=self._is_minimal,
             ended=self._ended,
             notes=list(self._notes()),
-            runs=self.simulators.runs,
-            cpu_s=round(self.simulators.cpu_s, 2),
+            runs=self._simulators.runs,
+            cpu_s=round(self._simulators.cpu_s, 2),
         )
 
     def _notes(self) -> Iterator[str]:
-        if problems := self.simulators.problems:
+        if problems := self._simulators.problems:
             yield f"{len(problems)} candidates crashed; the first: {short(problems[0])}"
         if (best := self.best) is None:
             return
         if self._ended != "done":
             why = "the budget was spent" if self._ended == "budget" else "interrupted"
-            left = " and ".join(still_large(best.size))
+            left = " and ".join(_still_large(best.size))
             yield f"{why}{f' with {left} left' if left else ''}; shrink the small run to go on"
-        if not self.is_minimal:
+        if not self._is_minimal:
             yield "not every fault was shown to be needed"
         if best.doubt:
             yield f"correct nodes may not pass this test: {best.doubt}"
@@ -121,7 +123,7 @@ class Search:
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
     def _is_small(self) -> bool:
-        return self.best is not None and not self.best.doubt and not still_large(self.best.size)
+        return self.best is not None and not self.best.doubt and not _still_large(self.best.size)
 
     # -- finding a failure
 
@@ -157,7 +159,7 @@ class Search:
             self._step(edits.fewer_settings),
             self._step(edits.shorter_gaps),
             self._step(edits.rounder_times),
-            lambda one: self._step(edits.fewer_operations, seeds)(one) if still_large(one.size) else (),
+            lambda one: self._step(edits.fewer_operations, seeds)(one) if _still_large(one.size) else (),
         ]
         before = None
         while failure is not None and failure is not before:
@@ -190,43 +192,47 @@ class Search:
         """Yield seeds with which that node leads first. With others, the faults and clients of a test would miss it."""
         for seed in range(1, _MOST_SEEDS):
             key = len(test.nodes), seed
-            if self.simulators.cpu_s >= self._deadline_s:
+            if self._simulators.cpu_s >= self._deadline_s:
                 return
             if key not in self._leaders:
                 call = partial(first_leader, replace(test, seed=seed))
-                (self._leaders[key],) = self.simulators.map([call], self._search_s - self.simulators.cpu_s)
+                (self._leaders[key],) = self._simulators.map([call], self._search_s - self._simulators.cpu_s)
             if self._leaders[key] == leader:
                 yield seed
 
     def _make_minimal(self) -> None:
         """Leave out each single fault of the very test that is kept, with no shortcut, until none can go."""
-        end_s = self._budget_s * (1 - _RESERVE / 3)
+        end_s = self._search_s + self._budget_s * _RESERVE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
             best, is_needless = self.best, False
             for test in edits.without_each_fault(best.test):
                 call = partial(attempt, self._target, test, hurry=False)
-                (found,) = self.simulators.map([call], end_s - self.simulators.cpu_s)
-                if self.simulators.cpu_s >= end_s:
+                (found,) = self._simulators.map([call], end_s - self._simulators.cpu_s)
+                if self._simulators.cpu_s >= end_s:
                     return
                 self._keep(found)
                 is_needless |= found is not None
             if self.best is best:
-                self.is_minimal = not is_needless
+                self._is_minimal = not is_needless
                 return
 
     # -- running candidates
 
-    def _stage(self, seconds: float) -> None:
-        self._deadline_s = min(self.simulators.cpu_s + seconds, self._search_s)
+    @property
+    def _search_s(self) -> float:
+        """When the search must end, so that the best test can still be checked and run once more."""
+        return self._budget_s * (1 - _RESERVE) - (self.best.cpu_s if self.best else 0)
 
-    def _first(
-        self, tests: Iterable[Test], below: Failure | None = None, within_s: float | None = None
-    ) -> Failure | None:
+    def _stage(self, seconds: float) -> None:
+        self._deadline_s = min(self._simulators.cpu_s + seconds, self._search_s)
+
+    def _first(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
         """Return the first failure of these tests that is smaller than `below`; None when the stage is over."""
-        simulators, untried = self.simulators, filter(self._is_new, tests)
+        simulators, untried = self._simulators, filter(self._is_new, tests)
         while simulators.cpu_s < self._deadline_s and (batch := list(islice(untried, simulators.jobs))):
             calls = [partial(attempt, self._target, test) for test in batch]
-            failures = filter(None, simulators.map(calls, (within_s or self._search_s) - simulators.cpu_s))
+            latest_s = min(self._deadline_s + self._budget_s * _OVERRUN, self._search_s)
+            failures = filter(None, simulators.map(calls, latest_s - simulators.cpu_s))
             found = min(failures, key=lambda failure: failure.rank, default=None)
             self._keep(found)
             if found is not None and (below is None or found.rank < below.rank):
