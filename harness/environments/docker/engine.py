@@ -96,7 +96,9 @@ def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
 
     if version is None:  # the SDK would ask by itself, but before it can be told to ignore the variables below
         with closing(_connect(timeout_s, MINIMUM_DOCKER_API_VERSION)) as first:
-            version = first.api.version(api_version=False).get("ApiVersion", MINIMUM_DOCKER_API_VERSION)
+            # As the docker command does. Podman takes seconds for /version, since it asks the package manager.
+            ping = first.api.get(f"{first.api.base_url}/_ping", timeout=timeout_s)
+            version = ping.headers.get("Api-Version") or first.api.version(api_version=False).get("ApiVersion")
     client = from_env(version=version, timeout=timeout_s)
     client.api.trust_env = False  # REQUESTS_CA_BUNDLE would replace the engine's own CA, and http_proxy divert calls
     return client
