@@ -112,9 +112,13 @@ def replace_file(path: Path, content: bytes) -> None:
     """Write a file atomically, replacing whatever has that name; a link is replaced, not followed."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)
-    with temporary.open("xb") as file:
-        file.write(content)
-    temporary.replace(path)
+    try:
+        with temporary.open("xb") as file:
+            file.write(content)
+        temporary.replace(path)
+    except OSError:  # of a full disk, say
+        temporary.unlink(missing_ok=True)
+        raise
 
 
 def count_in(path: Path, wanted: bytes) -> int:
