@@ -26,6 +26,7 @@ MOST_BYTES = 64 << 20
 MOST_NESTED = 100
 """The deepest nesting of lists and objects. Records of splitbrain have less than ten levels."""
 
+_LEAST_READ_BYTES = 1 << 16
 _VARIABLE = "SPLITBRAIN_MAX_RECORD_BYTES"
 
 WORD: Final = r"\A[A-Za-z0-9][A-Za-z0-9_.+-]{0,127}\Z"
@@ -161,10 +162,14 @@ def is_text(name: str) -> bool:
 
 def _content(descriptor: int, most: int) -> bytes | None:
     """Return at most that many bytes of a regular file; None if it is not one."""
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+    status = os.fstat(descriptor)
+    if not stat.S_ISREG(status.st_mode):
         return None
-    with open(descriptor, "rb", closefd=False) as file:
-        return file.read(most)
+    # Not `most` at once: to reserve room for that many takes longer than to read a small file.
+    content = b""
+    while more := os.read(descriptor, min(most - len(content), max(status.st_size, _LEAST_READ_BYTES))):
+        content += more
+    return content
 
 
 def _is_link(path: Path) -> str | None:

@@ -69,7 +69,7 @@ def find(store: Path, text: str) -> CampaignDirectory:
     for path in (Path(text), store / text):
         if (path / CAMPAIGN).exists() and Path(os.path.normpath(path)).is_symlink():
             raise UsageError(f"{path}: a symbolic link; name the directory that it points to")
-        if (entry := _entry(path.resolve())) is not None:
+        if (real := path.resolve()).is_dir() and (entry := _entry(real.parent, real.name)) is not None:
             return entry.campaign
     known = [campaign.name for campaign in campaigns(store)]
     hint = f"; the latest are {', '.join(known[-5:])}" if known else ""
@@ -126,20 +126,23 @@ def entries(store: Path) -> list[Entry]:
     """Return what is known of each campaign in a store, the oldest first. Of copies, the original comes last."""
     if not store.is_dir():
         return []
-    found = [entry for path in store.resolve().iterdir() if (entry := _entry(path)) is not None]
+    store = store.resolve()
+    with os.scandir(store) as inside:
+        names = [one.name for one in inside if one.is_dir(follow_symlinks=False)]
+    found = [entry for name in names if (entry := _entry(store, name)) is not None]
     return sorted(found, key=lambda entry: (entry.began, not entry.renamed, entry.campaign.name))
 
 
-def _entry(path: Path) -> Entry | None:
+def _entry(store: Path, name: str) -> Entry | None:
     """Return what is known of the campaign in a directory; None if it is none."""
-    if path.name.startswith(".") or is_link_name(path.name) or path.is_symlink() or not path.is_dir():
+    if name.startswith(".") or is_link_name(name):
         return None
-    campaign = CampaignDirectory(path.parent, path)
+    campaign = CampaignDirectory(store, store / name)
     try:
-        head = untrusted.load(path / CAMPAIGN, _Head)
+        head = untrusted.load(campaign.path / CAMPAIGN, _Head)
     except BadRecord:
         return _inferred(campaign)
-    return Entry(campaign=campaign, plan=head.plan.name, began=head.began, renamed=head.campaign != path.name)
+    return Entry(campaign=campaign, plan=head.plan.name, began=head.began, renamed=head.campaign != name)
 
 
 def _inferred(campaign: CampaignDirectory) -> Entry | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import takewhile
 from typing import NamedTuple
 
 from splitbrain.harness.campaign.audit import Audit, audit
@@ -42,7 +43,7 @@ def look_back(campaign: CampaignDirectory, known: Catalogue) -> Night:
 
 def _before(campaign: CampaignDirectory, plan: str) -> tuple[str | None, Sequence[Row]]:
     """Return the last readable campaign of the plan before this one, with its rows."""
-    for earlier in reversed([one for one in campaigns(campaign.store, plan) if one.name < campaign.name]):
+    for earlier in reversed([*takewhile(lambda one: one.name != campaign.name, campaigns(campaign.store, plan))]):
         with suppress(UsageError):
             return earlier.name, audit(earlier).rows
     return None, []
