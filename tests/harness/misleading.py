@@ -78,6 +78,21 @@ class Typos(TypoInRead):
         self.conection.put(key, value)
 
 
+class Late(Racy):
+    """Is made by a coroutine. The first read after a restart finds no leader."""
+
+    async def made(self):
+        return self
+
+    def read(self, key):
+        if VALUES.pop("electing", False):
+            raise ConnectionError("no leader yet")
+        return super().read(key)
+
+    async def close(self):
+        pass
+
+
 CLIENTS = {kind.__name__: kind for kind in (Racy, *Racy.__subclasses__(), Typos)}
 
 
@@ -86,7 +101,9 @@ class Misleading(System):
     settings = {"client": list(CLIENTS)}  # noqa: RUF012
 
     def command(self, node, nodes):
+        VALUES["electing"] = len(VALUES) > 1
         return [node.python, "-m", "http.server", str(node.port)]
 
     def client(self, node, nodes):
-        return CLIENTS[self.tuning["client"]](f"http://{node.address}:{node.port}")
+        client = CLIENTS[self.tuning["client"]](f"http://{node.address}:{node.port}")
+        return client.made() if isinstance(client, Late) else client

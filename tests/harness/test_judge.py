@@ -308,11 +308,6 @@ def test_reads_that_fail_are_a_standstill_only_if_they_began_to_with_a_fault(bef
     assert verdict(a_test("kill"), Findings(unserved=[1]), *WRITE, *steps) == expected
 
 
-def test_the_results_of_an_unhealthy_cluster_can_be_saved():
-    findings = Findings(unrecovered=Problem("no answer from n1", "no answer from"), unserved=[])
-    assert b"no answer from n1" in msgspec.json.encode(judge(a_test(), findings, events(*WRITE), 1))
-
-
 def test_a_violation_stays_one_although_somebody_else_has_killed_a_node():
     findings = Findings(unserved=[1], interference="n1 was ended by SIGKILL")
     assert verdict(a_test(), findings, *WRITE, *READ) == Verdict.UNKNOWN

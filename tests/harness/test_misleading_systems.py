@@ -58,6 +58,15 @@ def test_the_verdict_is_right(splitbrain, client, options, verdict, words):
 
 
 @pytest.mark.slow
-def test_a_trial_ignores_proxies_too(splitbrain):
-    steps = splitbrain("try", ADAPTER, "--tuning", "client=WithoutTimeout")["steps"]
-    assert {step["step"]: step["outcome"] for step in steps}["read"] == "right", steps
+@pytest.mark.parametrize(
+    ("options", "outcomes"),
+    [
+        ("--tuning client=WithoutTimeout", {"read": "right"}),
+        ("--tuning client=Late", {"close": "right", "kill": "right"}),
+        ("--workload counter", {"close": "none", "errors": "change"}),
+    ],
+    ids=["proxy", "election after a restart", "counter that answers without nodes"],
+)
+def test_the_findings_of_a_trial_are_right(splitbrain, options, outcomes):
+    steps = splitbrain("try", ADAPTER, *options.split())["steps"]
+    assert {step["step"]: step["outcome"] for step in steps}.items() >= outcomes.items(), steps

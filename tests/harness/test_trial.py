@@ -20,7 +20,7 @@ MISTAKES = [
     ("blocking", "`read` is a coroutine that blocks its event loop"),
     ("typo", "`read` raised AttributeError: 'Client' object has no attribute 'lnk' (mistaken.py:"),
     ("swallow", "`read` returned None while every node was dead"),
-    ("port-taken", "`command` must stay in the foreground"),
+    ("port-taken", "port 7000 is taken by python"),
     ("background", "`command` must stay in the foreground"),
     ("loopback", "n1 listens on 127.0.0.1:7000, but clients need it on"),
     ("other-port", "n1 listens on 0.0.0.0:7005, but clients need it on"),

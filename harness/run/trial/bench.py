@@ -48,6 +48,8 @@ class Bench:
         self.versions: list[object] = []
         """Those that updates of one key returned, in their order."""
         self.last_written: tuple[int, object] | None = None
+        self.examples: dict[str, Event] = {}
+        """An invocation of each kind that the workload has made."""
         self._clients: dict[Node, Client] = {}
         origin = environment.origin
         self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
@@ -68,24 +70,27 @@ class Bench:
 
     async def attempt(self, node: Node, method: str, *arguments: object) -> object:
         """Return what the node's client returns, or raise what it raises."""
+        return await (await self.client(node)).call(method, *arguments)
+
+    async def client(self, node: Node) -> Client:
         if node not in self._clients:
             self._clients[node] = self.system.open_client(self.environment, node, CALL_S)
             await self._clients[node].open()
-        return await self._clients[node].call(method, *arguments)
+        return self._clients[node]
 
     def close(self) -> None:
         for client in self._clients.values():
             client.close()
         self._clients.clear()
 
-    def told(self, error: Exception) -> str:
+    def told(self, error: Exception, limit_s: float = CALL_S) -> str:
         """Return how a call failed, with the line of the user's code."""
         if isinstance(error, UsageError):
             return f"failed: {error}"
         if error.__cause__ is not None and str(error).startswith("returned"):
             return f"{error}: return values as they were written"
         if str(error) == "timed out":
-            return f"did not return within {CALL_S:g} s: give its connections timeouts"
+            return f"did not return within {limit_s:g} s: give its connections timeouts"
         return f"raised {error}{self.place(error)}"
 
     def place(self, error: BaseException) -> str:

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
-from inspect import iscoroutinefunction
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from inspect import isawaitable, iscoroutine
 from itertools import pairwise
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import Event, History
+from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.run.judge import competition
 from splitbrain.harness.run.trial.bench import CALL_S, Absent, Bench, Change, Untried, bare, shown
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.systems.own_client import OwnClient
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -111,6 +113,7 @@ async def versions(bench: Bench) -> str:
 async def compete(bench: Bench) -> str:
     """Have several clients work on the same keys at once, and judge what they saw as a run does."""
     events = await bench.compete()
+    bench.examples = {event.f: event for event in events if event.type == "invoke"}
     for method, seconds in bench.system.blocking().methods.items():
         blocks = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
         raise Change(f"{blocks}: await what takes long, or make it a plain method, without `async`")
@@ -123,29 +126,17 @@ async def compete(bench: Bench) -> str:
     if errors.total() > len(ends) * _FEW_ERRORS:
         text, count = errors.most_common(1)[0]
         raise Change(f"{count} of {len(ends)} calls failed {_TOGETHER}: {text}")
-    result = bench.test.new_workload().check(History.of_events(events), Budget(seconds=_CHECK_S))
+    workload = bench.test.new_workload()
+    result = workload.check(History.of_events(events), Budget(seconds=_CHECK_S))
     if result.verdict is Verdict.INVALID:
         raise Change(f"without any fault, clients saw what cannot be: {result.reason}")
     if result.verdict is Verdict.UNKNOWN:
         raise Untried(f"no verdict: {result.reason}")
-    if not (overlaps := _overlaps(events)):
-        raise Untried(f"no two updates of one {WORKLOADS.find(bench.test.workload).unit} overlapped")
+    if not (overlaps := competition(events, workload.reads)[1]):
+        raise Untried(f"no two updates of one {workload.unit} overlapped")
     return (
         f"{len(ends)} calls of {bench.test.concurrency} clients fit together, with {overlaps} pairs of updates at once"
     )
-
-
-def _overlaps(events: Sequence[Event]) -> int:
-    """Return how many pairs of operations that change something were under way at once on the same key."""
-    under_way: dict[object, object] = {}
-    pairs = 0
-    for event in events:
-        if event.type != "invoke":
-            under_way.pop(event.process, None)
-        elif event.f != "read":
-            pairs += sum(key == event.key for key in under_way.values())
-            under_way[event.process] = event.key
-    return pairs
 
 
 async def close(bench: Bench) -> str:
@@ -162,9 +153,10 @@ async def close(bench: Bench) -> str:
     client = OwnClient(lambda: _watched(system.client(environment.location(node), nodes), end), CALL_S)
     try:
         await client.open()
-        await client.call("read", bench.new_key())
-    except (Definite, Indefinite, UsageError):
-        pass  # another step tells that
+        with suppress(Definite, Indefinite, UsageError):  # another step tells that
+            await client.call("read", bench.new_key())
+    except Definite as failure:
+        raise Untried(f"`client` {bench.told(failure)}") from failure
     finally:
         client.close()
     try:
@@ -184,31 +176,36 @@ def _settle(ended: asyncio.Future[BaseException | None], error: BaseException | 
         ended.set_result(error)
 
 
-def _watched(client: object, end: Callable[[BaseException | None], None]) -> object:
-    """Have the client report how its `close` ends."""
-    own = getattr(client, "close", None)
-    if own is None:
-        end(Absent("clients have no `close`, so their connections stay open until Python removes them"))
-        return client
+class _Watched:
+    """A client that reports how its `close` ends."""
 
-    def close() -> None:
+    def __init__(self, client: object, end: Callable[[BaseException | None], None]) -> None:
+        self._client, self._end = client, end
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._client, name)
+
+    def close(self) -> Awaitable[None] | None:
         try:
-            own()
+            if not hasattr(self._client, "close"):
+                raise Absent("clients have no `close`, so their connections stay open until Python removes them")
+            return self._report(self._client.close())
         except BaseException as error:  # noqa: BLE001 - reported
-            end(error)
-        else:
-            end(None)
+            self._end(error)
+            return None
 
-    async def close_later() -> None:
+    async def _report(self, closing: object) -> None:
         try:
-            await own()
+            if isawaitable(closing):
+                await closing
         except BaseException as error:  # noqa: BLE001 - reported
-            end(error)
+            self._end(error)
         else:
-            end(None)
+            self._end(None)
 
-    client.close = close_later if iscoroutinefunction(own) else close  # type: ignore[attr-defined]  # it has one
-    return client
+
+async def _watched(made: object, end: Callable[[BaseException | None], None]) -> _Watched:
+    return _Watched(await made if iscoroutine(made) else made, end)
 
 
 async def errors(bench: Bench) -> str:
@@ -216,6 +213,8 @@ async def errors(bench: Bench) -> str:
     environment = bench.environment
     if environment.is_formed:
         raise Absent("every node would have to be killed, and these are not the trial's own")
+    if not {"read", "write"} <= {*WORKLOADS.find(bench.test.workload).calls}:
+        return await _errors_of_workload(bench)
     await environment.on_all(environment.nodes, environment.kill)
     raised = []
     for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1))):
@@ -228,3 +227,18 @@ async def errors(bench: Bench) -> str:
             continue
         raise Change(f"`{method}` returned {shown(answer)} while every node was dead: let exceptions through")
     return f"{', '.join(raised[:-1])} and {raised[-1]} raised exceptions while every node was dead"
+
+
+async def _errors_of_workload(bench: Bench) -> str:
+    """The same for objects other than registers, whose methods only the workload knows how to call."""
+    environment, workload = bench.environment, bench.test.new_workload()
+    try:
+        client = await bench.client(bench.test.nodes[0])
+    except Definite as error:
+        raise Untried(f"`client` {bench.told(error)}") from error
+    await environment.on_all(environment.nodes, environment.kill)
+    for f, example in bench.examples.items():
+        completion = await workload.carry_out(client, example)
+        if completion.type == "ok" or completion.error in ANSWERS:
+            raise Change(f"`{workload.methods.get(f, f)}` returned while every node was dead: let exceptions through")
+    return "no operation was answered while every node was dead"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TypeVar
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, Node
@@ -12,11 +13,15 @@ from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
 from splitbrain.harness.systems.cluster import FOREGROUND
 
+T = TypeVar("T")
+
 _START_S = 60.0
-_QUIET_S = 9.0
+_QUIET_S = 30.0
 """How long the nodes may print nothing new and still be taken for starting."""
 _SURE_S = 3.0
 """How long a mistake must have been seen before it is told: a node that is starting looks much the same."""
+_ELECTION_S = 10.0
+_NO_LEADER = "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
 _SETTLED_S = 3.0
 """How long after it began to serve a node may still end because of how it was started."""
 _LOOK_S = 0.2
@@ -56,7 +61,8 @@ class _Patience:
             self._words, self._words_ns = words, now_ns
         if mistake != self._mistake:
             self._mistake, self._mistake_ns = mistake, now_ns
-        if mistake is not None and now_ns - self._mistake_ns > _SURE_S * 1e9:
+        sure_s = _ELECTION_S if mistake == _NO_LEADER else _SURE_S
+        if mistake is not None and now_ns - self._mistake_ns > sure_s * 1e9:
             raise Change(mistake)
         return now_ns - self._words_ns > _QUIET_S * 1e9
 
@@ -75,7 +81,7 @@ async def _mistake(bench: Bench) -> str | None:
     if not bench.system.has_leader:
         return None
     if not leaders:
-        return "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
+        return _NO_LEADER
     strays = {node: status.leader for node, status in statuses.items() if status.leader != leaders[0]}
     if len(leaders) == 1 and strays:
         node, named = next(iter(strays.items()))
@@ -121,6 +127,10 @@ async def command(bench: Bench) -> str:
     listeners, words = await _listeners(bench, ended), await environment.last_words(ended)
     left = f" while {_names(listeners)} still listens on its port" if listeners else ""
     last = f"; it last printed: {words}" if words else ""
+    if code := next((one.code for one in await environment.endings(ended)), 0):
+        port = environment.location(ended).port
+        taken = f", and port {port} is taken by {_names(listeners)}: stop that, or set another `port`"
+        raise Change(f"on {ended}, the program has ended with exit code {code}{taken if listeners else ''}{last}")
     raise Change(f"on {ended}, the program has ended{left}: {FOREGROUND}{last}")
 
 
@@ -147,10 +157,21 @@ async def kill(bench: Bench) -> str:
     if bench.last_written is None:
         return f"{gone}, and it came back"
     key, value = bench.last_written
-    if (found := bare(await bench.call(node, "read", key))) != value:
+    if (found := bare(await _once_served(bench, lambda: bench.call(node, "read", key)))) != value:
         lost = f"{node} was killed and started again, and then `read` returned {shown(found)} for {shown(value)}"
         raise Change(f"{lost}: keep data in `node.data`, and write it before you answer")
     return f"{gone}, and it came back with its data"
+
+
+async def _once_served(bench: Bench, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat the attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
+    deadline_ns = bench.environment.now_ns() + int(_RECOVERY_S * 1e9)
+    while bench.environment.now_ns() < deadline_ns:
+        try:
+            return await attempt()
+        except Change:
+            await bench.environment.sleep(_LOOK_S)
+    return await attempt()
 
 
 async def _listeners(bench: Bench, node: Node) -> Sequence[Listener]:
@@ -162,7 +183,8 @@ async def pause(bench: Bench) -> str:
     environment = bench.environment
     _require(bench, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
-    writer = None if environment.is_formed or bench.last_written is None else await _writer(bench)
+    may_write = not environment.is_formed and bench.last_written is not None
+    writer = await _once_served(bench, lambda: _writer(bench)) if may_write else None
     await environment.on_all(nodes, environment.pause)
     try:
         seen = await environment.on_all(nodes, environment.observe)
@@ -191,7 +213,7 @@ async def _writer(bench: Bench) -> Client:
         await writer.call("read", bench.new_key())
     except (Definite, Indefinite) as error:
         writer.close()
-        raise Change(f"a new client failed: `read` {bench.told(error)}") from error
+        raise Change(f"a new client failed: `read` {bench.told(error, _PAUSED_S)}") from error
     return writer
 
 

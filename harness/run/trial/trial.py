@@ -65,7 +65,7 @@ STEPS = (
     Step("command", nodes.command, ("start",)),
     Step("kill", nodes.kill, ("command",)),
     Step("pause", nodes.pause, ("command",)),
-    Step("errors", calls.errors, ("read", "write"), frozenset({"read", "write"})),
+    Step("errors", calls.errors, ("start", "read", "write")),
 )
 
 _COMPETE_S = 1.5
