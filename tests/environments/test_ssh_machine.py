@@ -207,6 +207,16 @@ def test_only_our_chains_are_removed(machine: Machine) -> None:
     on(machine, test)
 
 
+def test_our_chains_of_ipv6_are_removed_too(machine: Machine) -> None:
+    async def test(connection: SshConnection, directory: str, prefix: str) -> None:
+        ip6tables, chain = "PATH=$PATH:/usr/sbin:/sbin ip6tables", f"{prefix}n1-partition"
+        await shell(connection, f"{ip6tables} -N {chain} && {ip6tables} -I INPUT -j {chain}")
+        assert await clean(connection, directory, prefix) == [f"removed IPv6 chain {chain}"]
+        assert prefix not in await shell(connection, f"{ip6tables} -S")
+
+    on(machine, test)
+
+
 def test_only_our_processes_are_killed(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         nodes = node_directory(directory, "n2")
