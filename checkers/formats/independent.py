@@ -91,7 +91,7 @@ def peek(events: Numbered) -> tuple[list[tuple[int, Event]], Numbered]:
 def whole_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
     """Yield the batches as they are. Raises HistoryError for an event that certainly has a key."""
     for numbers, events in batches:
-        if any(type(event.value) is list and event.key is None for event in events):
+        if list in {type(event.value) for event in events if event.key is None}:
             for _ in _whole(zip(numbers, events, strict=True), source):
                 pass
         yield numbers, events

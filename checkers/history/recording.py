@@ -223,10 +223,14 @@ class Recording:
 
     def _add_replies(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         """Add the fields that only some completions have."""
+        if all(column is None for column in (self.version, self.error, self.actual, self.replied)) and not [
+            event for event in events if not UNSET is event.version is event.error is event.actual is event.replied
+        ]:
+            return
         versions, errors = [event.version for event in events], [event.error for event in events]
         actuals = [event.actual for event in events]
         count = len(versions)
-        if any(column.count(UNSET) < count and None in column for column in (versions, errors, actuals)):
+        if None in versions or None in errors or None in actuals:
             versions = [UNSET if version is None else version for version in versions]
             errors = [UNSET if error is None else error for error in errors]
             if any(event.actual is None and event.type == "invoke" for event in events):  # every field is written
