@@ -247,6 +247,11 @@ def another_configuration_than_the_leaders(led, n1, n2, n3):
     n2.append(2, 1).record("config", index=2, config=NODES)
 
 
+def snapshot_with_a_later_configuration(led, n1, n2, n3):
+    n1.append(2, 1).record("config", index=2, config=["n1", "n2"], outgoing=NODES)
+    n1.record("snapshot_save", index=2, entry_term=1, config=["n1", "n2"])
+
+
 def wiped_under_its_old_name(led, n1, n2, n3):
     n3.start()
 
@@ -312,6 +317,7 @@ def other_snapshot_installed(led, n1, n2, n3):
         (entry_of_the_current_term_removed, "Leader Append-Only"),
         (majorities_that_need_not_meet, "Overlapping Majorities"),
         (another_configuration_than_the_leaders, "Latest Configuration in Use"),
+        (snapshot_with_a_later_configuration, "Latest Configuration in Use"),
         (wiped_under_its_old_name, "Durable State"),
         (wiped_name_comes_back, "Durable State"),
         (older_snapshot_installed, "Application in Log Order"),

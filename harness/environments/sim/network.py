@@ -80,6 +80,10 @@ class SimNetwork:
         """Return whether clients are cut off from the node."""
         return node in self._deaf
 
+    def is_cut(self, source: Node, destination: Node) -> bool:
+        """Return whether a partition or an isolation drops packets on that link."""
+        return source in self._grudge.get(destination, ()) or self._isolated in (source, destination)
+
     def probe(self, source: Node, destination: Node) -> bool:
         """Return whether partitions let packets through. One probe counts on each link, however often we look."""
         is_cut = source in self._grudge.get(destination, ())

@@ -17,7 +17,7 @@ Packet = tuple[str | None, bytes]
 
 
 class PacketMemory:
-    """Keeps one packet of each sender and kind for every second, so that a vote is not lost among heartbeats."""
+    """Keeps the first packet of each sender and kind in every second, so that a vote is not lost among heartbeats."""
 
     def __init__(self, loop: Loop, random: Random) -> None:
         self._loop = loop
@@ -25,7 +25,7 @@ class PacketMemory:
         self._kept: dict[tuple[int, str | None, Hashable], bytes] = {}
 
     def keep(self, sender: str | None, kind: Hashable, frame: bytes) -> None:
-        self._kept[self._loop.now_ns // _PERIOD_NS, sender, kind] = frame
+        self._kept.setdefault((self._loop.now_ns // _PERIOD_NS, sender, kind), frame)
         if len(self._kept) > _MOST_KEPT:
             del self._kept[next(iter(self._kept))]
 
