@@ -29,6 +29,10 @@ MOST_RATE: Final = 1e6
 MOST_SECONDS: Final = 1e7
 LEAST_INTERVAL_S: Final = 1e-3
 
+MIXED: Final = "mixed"
+MIXED_RATES: Final = (10.0, 30.0, 100.0)
+"""Low rates find most bugs for less CPU time, but some bugs show only at high ones."""
+
 
 class Option(msgspec.Struct, frozen=True):
     """One row of the table: how people write a setting, and which values are right.
@@ -36,7 +40,7 @@ class Option(msgspec.Struct, frozen=True):
     An `axis` may have several values in a campaign, separated by commas unless a value `has_commas` itself. Only the
     `environments` named have the option; all do if none is named. `least` and `most` bound a number; without `least`
     it must be greater than 0. `parse` raises `UsageError` for a text that is wrong. `name`, `kind` and `default` are
-    those of the field that carries the row.
+    those of the field that carries the row. A number may have a `word` that stands for one.
     """
 
     help: str
@@ -47,6 +51,7 @@ class Option(msgspec.Struct, frozen=True):
     least: float | None = None
     most: float = MOST_SECONDS
     parse: Callable[[str], object] | None = None
+    word: str | None = None
     name: str = ""
     kind: type = str
     default: object = None
@@ -63,6 +68,8 @@ class Option(msgspec.Struct, frozen=True):
             return f"{short(str(value))}: must be one of {', '.join(self.choices)}"
         if isinstance(value, int | float) and self.kind is not bool and not self._is_in_range(value):
             return f"{value:.12g}: must be {self._range()}"
+        if self.word is not None and isinstance(value, str) and value != self.word:
+            return f"{short(value)}: must be {self._range()}, or {self.word}"
         if self.parse is not None:
             try:
                 self.parse(str(value))
@@ -77,6 +84,14 @@ class Option(msgspec.Struct, frozen=True):
         if self.least is not None:
             return f"from {self.least:.12g} to {self.most:.12g}"
         return f"greater than 0 and at most {self.most:.12g}"
+
+
+def number_or_word(value: object) -> object:
+    """Return the number that a text spells, and anything else as it is."""
+    try:
+        return float(value) if isinstance(value, str) else value
+    except ValueError:
+        return value
 
 
 PER_NODE: Final = "2n"
@@ -200,7 +215,15 @@ class Options(Settings, frozen=True, kw_only=True):
             parse=parse_concurrency,
         ),
     ] = PER_NODE
-    rate: Annotated[float, Option("Operations per second, over all workers", axis=True, most=MOST_RATE)] = 200.0
+    rate: Annotated[
+        float | str,
+        Option(
+            "Operations per second, over all workers; mixed draws 10, 30 or 100 for each run",
+            axis=True,
+            most=MOST_RATE,
+            word=MIXED,
+        ),
+    ] = 200.0
     interval: Annotated[
         float,
         Option("Average seconds between faults of one kind", axis=True, least=LEAST_INTERVAL_S, most=MOST_SECONDS),

@@ -33,6 +33,8 @@ def _cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
         for name, value in {**values, "hosts": plan.hosts}.items()
         if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and OPTIONS[name].default is None)
     }
+    if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
+        given["rate"] = plan.sim_rate
     return Cell(**{**given, "nodes": None if env in EXISTING else values["nodes"]}, time_limit=plan.time_limit_s)
 
 

@@ -29,7 +29,7 @@ from splitbrain.harness.campaign.thresholds import parse_threshold
 from splitbrain.harness.environments.existing import EXISTING
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.escape import short
-from splitbrain.harness.options import MOST_SECONDS, OPTIONS, Option, Options, either
+from splitbrain.harness.options import MIXED_RATES, MOST_SECONDS, OPTIONS, Option, Options, either, number_or_word
 from splitbrain.harness.test import LAST_SEED, MOST_OPERATIONS
 
 NONE = "none"
@@ -61,7 +61,8 @@ class _Checked:
         if self._option.kind is str:
             return {}
         least = {"exclusiveMinimum": 0} if self._option.least is None else {"minimum": self._option.least}
-        return {**least, "maximum": self._option.most}
+        word = {} if self._option.word is None else {"pattern": f"^{self._option.word}$"}
+        return {**least, "maximum": self._option.most, **word}
 
     def _checked(self, value: object) -> object:
         if (problem := self._option.problem(value)) is not None:
@@ -126,12 +127,18 @@ class _Strict(BaseModel):
         return value
 
 
+def _value(option: Option) -> object:
+    """Return the type of one value of an option."""
+    if option.word is not None:
+        return Annotated[float | str, BeforeValidator(number_or_word), _Checked(option)]
+    return Annotated[Text if option.kind is str else option.kind, _Checked(option)]
+
+
 def _axis(option: Option) -> tuple[object, list[object]]:
     """Return the type and the default of an axis: a list of values, or a single one."""
     if option.default is None:
         option = replace(option, choices=(NONE, *option.choices) if option.choices else (), default=NONE)
-    kind = Text if option.kind is str else option.kind
-    return Annotated[list[Annotated[kind, _Checked(option)]], *_AXIS], [option.default]  # type: ignore[valid-type]
+    return Annotated[list[_value(option)], *_AXIS], [option.default]  # type: ignore[misc]
 
 
 _ROWS: dict[str, Any] = {
@@ -260,6 +267,8 @@ class Plan(_Strict):
     seeds: Seeds
     hosts: str | None = None
     """The machines for `ssh` or `attach`, as for `splitbrain run`: a file or a list."""
+    sim_rate: Literal["mixed"] | None = None
+    """The rate of simulated cells, while `axes.rate` is at its default."""
     time_limit_s: Duration = Options().time_limit
     budget: Budget = Budget()
     limits: Limits = Limits()
@@ -289,12 +298,13 @@ class Plan(_Strict):
 
     @model_validator(mode="after")
     def _not_too_much(self) -> Plan:
-        fastest = max(self.axes.rate) * self.time_limit_s
+        rates = [max(MIXED_RATES) if isinstance(rate, str) else rate for rate in self.axes.rate]
+        fastest = max(rates) * self.time_limit_s
         if fastest > MOST_OPERATIONS:
-            each = f"{max(self.axes.rate):g} operations per second for {self.time_limit_s:g} s"
+            each = f"{max(rates):g} operations per second for {self.time_limit_s:g} s"
             raise ValueError(f"axes.rate: {each} are {fastest:.3g}, and a run can have at most {MOST_OPERATIONS:g}")
         others = math.prod(len(values) for name, values in self.axes if name != "rate")
-        total = others * self.seeds.number * sum(self.axes.rate) * self.time_limit_s
+        total = others * self.seeds.number * sum(rates) * self.time_limit_s
         if total > MOST_PLANNED:
             raise ValueError(
                 f"seeds: the plan has {total:.3g} operations, and a campaign can have at most {MOST_PLANNED:g}; "

@@ -6,6 +6,7 @@ Pure. Not responsible for which cells a plan has (`expand`), or for running them
 from __future__ import annotations
 
 import shlex
+from typing import Literal
 
 import msgspec
 
@@ -22,7 +23,7 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     workload: str | None = None
     nemesis: str | None = None
     concurrency: str | None = None
-    rate: float | None = None
+    rate: float | Literal["mixed"] | None = None
     interval: float | None = None
     time_limit: float | None = None
 
@@ -58,6 +59,7 @@ def cell_of_command(command: str) -> tuple[Cell, int] | None:
         for flag in words:
             name = flags.get(flag, flag)
             given[name] = True if name in OPTIONS and OPTIONS[name].kind is bool else next(words)
+        given["rate"] = options.number_or_word(given.get("rate"))
         seed = msgspec.convert(given.pop("--seed"), Integer, strict=False)
         return msgspec.convert(given, Cell, strict=False), seed
     except (ValueError, KeyError, StopIteration):  # msgspec raises a ValueError

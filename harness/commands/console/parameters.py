@@ -22,7 +22,10 @@ T = TypeVar("T")
 def one_value_each() -> Parameters:
     """Return a parameter for every option, with its default."""
     return {
-        name: _parameter(option, option.kind | None, option.default, _help(option)) for name, option in OPTIONS.items()
+        name: _parameter(
+            option, options.number_or_word if option.word else option.kind | None, option.default, _help(option)
+        )
+        for name, option in OPTIONS.items()
     }
 
 
