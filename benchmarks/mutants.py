@@ -59,6 +59,7 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("E5", {"nemesis": "partition,packets:reorder:all"}),
     ("E6", {"nemesis": LATE_VOTES, "rate": 20}),
     ("E7", {"nemesis": "packets:duplicate=50%:all,partition", "rate": 20}),
+    ("E8", {"nemesis": "partition:one,kill:leader", "nodes": 3, "rate": 30, "interval": 1}),
     ("E9 E10", {"nemesis": f"partition:leader,{DEAD_LEADER}", **SHORT, "interval": 1, "concurrency": 30}),
     ("E12", {"nemesis": f"packets:delay=60ms:jitter=0ms:all:lasting,{DEAD_LEADER}", **SHORT}),
     ("E13", {"nemesis": "partition:deaf-leader:lasting", **SHORT}),
@@ -68,7 +69,7 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("R11", {"nemesis": "packets:delay=50ms:jitter=50ms:all:interval=8,kill:leader", "tuning": "chunk-bytes=10"}),
     ("D1 D2 D3", {"nemesis": "disk:lose"}),
     ("D4", {"nemesis": "disk:lose", "tuning": "segment-bytes=3000"}),
-    ("D5", {"nemesis": "disk:torn"}),
+    ("D5", {"nemesis": "disk:torn:majority"}),
     ("D6", {"nemesis": "disk:corrupt"}),
     ("D7", {"nemesis": "kill:interval=1,partition", "rate": 20}),
     ("S1 S3 S5 S6 S7", {"nemesis": "packets:delay=300ms:all,partition,kill", "tuning": LAGGARDS}),
@@ -87,7 +88,7 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("G3", {"nemesis": "membership:interval=2,partition:leader:interval=1", "time_limit": 30, "rate": 40}),
     ("G4", {"nemesis": "membership,partition,kill", "rate": 40}),
     ("G5", {"nemesis": "membership:interval=1,packets:delay=50ms:jitter=50ms:all:interval=8,kill", **LEARNERS}),
-    ("A2", {"nemesis": "partition:leader,events:replay", "rate": 30}),
+    ("A2", {"nemesis": "partition:leader,events:replay:become_leader"}),
     ("A13", {"nemesis": "clock,restart", **SHORT}),
     ("A15", {"nemesis": "disk:fail-lose", **SHORT}),
     ("B1", {"nemesis": "membership,restart", "rate": 40, "tuning": "snapshot-entries=5,apply-per-tick=1"}),
@@ -268,17 +269,13 @@ def hunts_of(chosen: argparse.Namespace) -> list[Hunt]:
     ]
 
 
-def rate(text: str) -> float | str:
-    return text if text.isalpha() else float(text)
-
-
 def main() -> int:
     """Print the scoreboard."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mutant", action="append", choices=MUTANTS, help="all by default, unless there are patches")
     parser.add_argument("--patch", action="extend", nargs="+", default=[], metavar="FILE", help="as from git diff")
     parser.add_argument("--plain", action="store_true", help="--nemesis all, not the options that show each bug")
-    parser.add_argument("--rate", type=rate, help="of all runs: operations per second, or mixed")
+    parser.add_argument("--rate", type=options.number_or_word, help="of all runs: operations per second, or mixed")
     parser.add_argument("--time-limit", type=float, help="of all runs, in seconds")
     parser.add_argument("--seeds", type=int, default=60, help="seeds to try for each bug")
     parser.add_argument("--sound", type=int, default=1, help="runs of correct nodes with the options of each bug")
