@@ -178,12 +178,12 @@ def _is_remark(f: object, kind: object) -> bool:
     return kind == "info" or (f is None and not _is_type(kind))
 
 
-def _event(found: Record, kind: Any, process: Any, f: Any) -> Event:  # noqa: ANN401 - the history says what they may be
+def _event(found: Record, kind: object, process: Process, f: str) -> Event:
     error, version = found.get("error"), found.get("version", UNSET)
     return Event(
         index=found.get("index", MISSING),
         time=found.get("time", MISSING),
-        type=kind,
+        type=str(kind),  # type: ignore[arg-type]
         process=process,
         f=f,
         key=found.get("key"),
@@ -201,6 +201,6 @@ def _has_result(found: Record, f: str) -> bool:
     return "result" in found and not is_flag
 
 
-def _plain(value: Any) -> Any:  # noqa: ANN401 - as above
+def _plain(value: Any) -> Any:  # noqa: ANN401 - the history says what it may be
     """Return a keyword without its colon, and anything else as it is."""
     return str(value).removeprefix(":") if type(value) in (str, Word) else value

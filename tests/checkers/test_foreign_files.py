@@ -84,6 +84,7 @@ def test_ignored_fields_and_lines_are_named(expect: Expect) -> None:
     expect("{:phase :load}\n" + edn("write", 1) + "{:type :info, :f :heal}\n", 0, "skipped 2 lines")
     expect(op("write", 1) + line(type="ok", f="read"), 254, "h:3: not an event: it has no process")
     expect(op("write", 1, at=("Jul 1", "Jul 2")).replace("time", "ts"), 0, 'ignored "ts"')
+    expect(line(type=["ok"], process=0, f="read"), 254, "expected one of invoke")
     expect(line(phase="load"), 254, "nor is any other line")
     expect((op("write", 1) + op("read", None, 2)).replace("process", "client_id").replace('"f"', '"op"'), 1, "as f")
 

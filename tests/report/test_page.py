@@ -116,7 +116,9 @@ def test_a_long_history_is_thinned_but_not_around_the_counterexample(count: int,
 def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = report(stale_read).page()
     monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
-    monkeypatch.setattr("splitbrain.harness.report.page.collect.check", lambda *_, **__: pytest.fail("it was checked"))
+    monkeypatch.setattr(
+        "splitbrain.harness.report.page.collect._checked", lambda *_, **__: pytest.fail("it was checked")
+    )
     assert report(stale_read).page() == page
 
 

@@ -20,6 +20,7 @@ from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES
 from splitbrain.checkers.models.model import ModelError
+from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.catalogue.facts import (
     SavedResults,
@@ -132,8 +133,10 @@ def _results_of_row(directory: Path) -> SavedResults | None:
 def _of_file(path: Path) -> Report:
     reading = formats.load(path)
     history = reading.history
-    scale = Scale.of(history)
     result = _by_guess(reading, Budget(seconds=_CHECK_LIMIT_S))
+    if result.violation is not None and "dequeue" in result.violation.judge.operations:
+        history = translated(history, result.violation.judge)  # the window has a drain as its dequeues
+    scale = Scale.of(history)
     example = _found(result)
     data = _data(history, Spans(history, scale), scale, [], example, None, [])
     story = PageText(
