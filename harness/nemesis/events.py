@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Mapping
 from random import Random
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -105,8 +105,8 @@ class Kill(Strike, frozen=True, tag="kill"):
 class PowerLoss(Kill, frozen=True, tag="power"):
     """With a `step`, the power fails before that step of the node's syncs, or soon if the node does not get there."""
 
-    step: int = 0
-    sync_delay_ms: float = 0.0
+    step: Annotated[int, msgspec.Meta(ge=0)] = 0
+    sync_delay_ms: Annotated[float, msgspec.Meta(ge=0)] = 0.0
 
     @property
     def _what(self) -> str:

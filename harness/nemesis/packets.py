@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from random import Random
+from typing import Annotated
 
 import msgspec
 
@@ -83,7 +84,7 @@ class ShapedTraffic(Injection, frozen=True):
 class OldPackets(Injection, frozen=True):
     """Packets that peers and clients sent to the nodes in the last seconds arrive once more, within `replay_s`."""
 
-    replay_s: float
+    replay_s: Annotated[float, msgspec.Meta(ge=0)]
 
     def describe(self) -> str:
         return f"old packets to {', '.join(self.nodes)}"

@@ -13,6 +13,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.events import RARE
+from splitbrain.harness.nemesis.script import FaultWindow
 from splitbrain.harness.nemesis.specs import parse_nemesis, possible
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
@@ -75,6 +76,14 @@ def test_a_strike_of_a_schedule_can_be_aimed_anew():
     first, *_ = simulate(seed=1, **SMALL, nemesis="events:pause:commit").schedule
     (row,) = strikes(simulate(seed=2, **SMALL, schedule=[replace(first, resolved=None)]))
     assert row.end - row.begin == pytest.approx((first.end_ns - first.begin_ns) / 1e9)
+
+
+@pytest.mark.parametrize("wrong", [{"nodes": []}, {"kind": "flood"}, {"step": -1}, {"sync_delay_ms": -1}])
+def test_a_strike_that_no_run_could_have_recorded_is_refused(wrong):
+    asked = {"kind": "power", "record": "vote"}
+    window = FaultWindow("events", 1, 2, asked, {**asked, "nodes": ["n1"], "after_ms": 0, **wrong})
+    with pytest.raises(UsageError, match="leave it out to aim the fault anew"):
+        define_case(seed=1, schedule=[window])
 
 
 def test_an_agent_reports_each_new_record_once_it_is_whole(tmp_path):
