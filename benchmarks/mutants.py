@@ -75,7 +75,7 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("S1 S3 S5 S6 S7", {"nemesis": "packets:delay=300ms:all,partition,kill", "tuning": LAGGARDS}),
     ("S2", {"nemesis": "packets:reorder:all,partition", "tuning": "snapshot-entries=20"}),
     ("S4", {"nemesis": "packets:delay=400ms:reorder=50%:all,partition,kill", "tuning": "snapshot-entries=20"}),
-    ("S8", {"nemesis": "disk:lose", "tuning": "snapshot-entries=20,segment-bytes=2000"}),
+    ("S8", {"nemesis": "events:sync:commit", "tuning": "snapshot-entries=2,segment-bytes=100", "rate": 40}),
     ("S9", {"nemesis": "partition:leader", "rate": 20, "concurrency": 60, "tuning": "snapshot-entries=1"}),
     ("C5", {"nemesis": "partition", "tuning": "max-sessions=20"}),
     ("Q2", {"nemesis": "packets:delay:all:interval=8,partition:leader"}),

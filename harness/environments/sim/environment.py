@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import ClassVar
 
 from splitbrain.harness.agent.measurements import DiskCounts, Ending, Slowdown
@@ -31,7 +32,7 @@ from splitbrain.harness.environments.sim.operator import Operator
 from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.environments.sim.server import TICK_NS, Answer, SimServer
 from splitbrain.harness.environments.sim.trace import SimTraceFile
-from splitbrain.harness.environments.sim.tuning import SIMULATED
+from splitbrain.harness.environments.sim.tuning import SEGMENT_SIZES, SIMULATED
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.raft_impl.mutants import UnknownMutantError, find
@@ -105,13 +106,14 @@ class SimEnvironment(SimRuntime, Environment):
         return SimServer(config, self._loop, self.network, self._seed, add, self._sound_disks)
 
     def _config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
+        drawn = {"segment_bytes": Random(f"{self._seed}/segments/{member}").choice(SEGMENT_SIZES)}
         return NodeConfig(
             member,
             founders,
             election_ticks=self._system.election_ms * _MS_NS // TICK_NS,
             heartbeat_ticks=self._system.heartbeat_ms * _MS_NS // TICK_NS,
             mutant=self._system.mutant,
-            **{**SIMULATED, **self._system.tuning},  # type: ignore[arg-type]  # checked when the option was parsed
+            **{**SIMULATED, **drawn, **self._system.tuning},  # type: ignore[arg-type]  # checked when the option was parsed
         )
 
     async def teardown(self) -> bool:

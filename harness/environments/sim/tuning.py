@@ -17,9 +17,12 @@ from splitbrain.raft_impl.node import Tuning
 
 Settings = dict[str, int | str]
 
-SIMULATED: Final[Settings] = {"snapshot_entries": 250, "segment_bytes": 500}
-"""The settings of simulated nodes that differ from those of real ones: each run of some seconds tests snapshots and
-new segments, and a restarted node need not repeat the whole run."""
+SIMULATED: Final[Settings] = {"snapshot_entries": 250}
+"""The settings of simulated nodes that differ from those of real ones: each run of some seconds tests snapshots, and a
+restarted node need not repeat the whole run."""
+
+SEGMENT_SIZES: Final = (500, Tuning().segment_bytes)
+"""Each simulated member draws one. Small segments end in every run, and only a large one has much to be damaged."""
 
 _DRAWN: Final[Mapping[str, tuple[int, ...]]] = {
     "snapshot_entries": (5, 20, 100),
