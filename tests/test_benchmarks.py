@@ -26,6 +26,7 @@ BENCHMARKS = Path(__file__).parents[1] / "benchmarks"
         "raft_recovery.py restart --count 100",
         "shrink.py --mutant C1 --time-limit 2 --budget 10",
         "repeats.py --seeds 1 --time-limit 2",
+        "transactions.py --transactions 2000 --repeat 1",
         "simulator.py --seconds 1 --seeds 1 --repeat 1",
     ],
 )

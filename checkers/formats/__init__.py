@@ -25,6 +25,7 @@ from splitbrain.checkers.history.operation import NEMESIS, Event
 from splitbrain.checkers.history.order import Disorder, by_time, disorder
 from splitbrain.checkers.history.recording import Pairs, Recording
 from splitbrain.checkers.models.multi_register import without_null
+from splitbrain.checkers.models.transactions import has_appends
 
 __all__ = ["FORMATS", "Conventions", "Format", "Reading", "jsonl", "load", "open_binary", "read"]
 
@@ -117,7 +118,7 @@ def load(
         tail = conventions.truncated_tail
         if form == "jsonl":
             batches = jsonl.batches(chain([b"".join(begin)], file.blocks()), fields, tail, limits)
-            keyed = _add_batches(recording, batches, conventions)
+            keyed = _add_batches(recording, batches, conventions, fields)
         else:
             keyed = _add_events(recording, _events(form, chain(begin, file), fields, tail, limits), conventions)
     fields.require_complete(len(recording))
@@ -126,7 +127,9 @@ def load(
     return replace(reading, fields=ignored.note(fields), doubt=ignored.doubt(fields, reading.history))
 
 
-def _add_batches(recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions) -> bool:
+def _add_batches(
+    recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions, fields: Fields
+) -> bool:
     """Do what `_add_events` does, but much faster if the events need no translation."""
     source, keyed = recording.source, conventions.keyed
     is_plain = _are_ours(conventions) and keyed != "yes"
@@ -135,6 +138,10 @@ def _add_batches(recording: Recording, batches: Iterator[jsonl.Batch], conventio
         first, _ = independent.peek(_numbered(_kept(batches, taken)))
         batches = chain(taken, batches)
         is_plain = not packed.unpacker(first, source) and not independent.is_keyed(first, source)
+        if is_plain and len(first) > independent.LOOK and has_appends(event.value for _, event in first):
+            from splitbrain.checkers.history.text_table import TextTable
+
+            recording.table, fields.raw_values, keyed = TextTable(source, recording.table.limits), True, "no"
     if not is_plain:
         return _add_events(recording, _numbered(batches), conventions)
     for numbers, found in batches if keyed == "no" else independent.whole_batches(batches, source):

@@ -73,6 +73,8 @@ class Fields:
         self.seen: set[str] = set()
         self.remarks = self.first_remark = 0
         self.are_operations: bool | None = None
+        self.raw_values = False
+        """Whether JSON lines may leave their values undecoded, for a `TextTable`."""
 
     def events(self, record: Record, line: int) -> Sequence[Event]:
         """Return the events of a record: none, one, or a call and its completion. Raises HistoryError."""

@@ -82,11 +82,16 @@ class Lines(io.BufferedReader):
                 if len(whole) > self._most:
                     self._require_each(whole)
                 yield whole
-                self._number += whole.count(b"\n")
+                self._number += line_count(whole)
                 rest, held = [block[cut:]], len(block) - cut
             self._require(held)
         if held:
             yield b"".join(rest)
+
+
+def line_count(block: bytes) -> int:
+    """Return the number of line breaks. `replace` finds them with memchr, several times as fast as `count`."""
+    return len(block) - len(block.replace(b"\n", b""))
 
 
 @contextmanager

@@ -44,7 +44,7 @@ def require_values(fields: Fields, history: History) -> None:
 def _without_results(history: History, names: frozenset[str]) -> str:
     """Return one of the names if such operations succeeded, all without a result; else ""."""
     f = ""
-    for one in history:
+    for one in history if any(one.f in names for one in history.columns.examples) else ():
         if one.status == "ok" and one.f in names:
             if one.result is not None and not (one.echoed and one.f == "acquire"):
                 return ""

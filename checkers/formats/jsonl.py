@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.fields import MOST_IGNORED, OURS, Fields
-from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.formats.files import line_count, open_binary
 from splitbrain.checkers.formats.json_events import record
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits, make_room, too_deep
@@ -83,7 +83,7 @@ def _batches(blocks: Iterable[bytes], decoder: "_Decoder", truncated_tail: Trunc
                 raise HistoryError(
                     f"{source}:{tail}: the last line is cut off; --truncated-tail drop checks what comes before it"
                 )
-        count = block.count(b"\n")
+        count = line_count(block)
         found = decoder.at_once(block)
         yield (range(number, number + count), found) if len(found) == count else decoder.one_by_one(block, number)
         number += count
@@ -154,6 +154,12 @@ class _AnyDecoder(_Decoder):
     def __init__(self, fields: Fields, limits: FileLimits) -> None:
         super().__init__(fields.source, limits)
         self._fields, self._known, self._typed = fields, 0, None
+        self._is_raw = False
+
+    def at_once(self, block: bytes) -> Sequence[Event]:
+        if self._fields.raw_values and not self._is_raw:
+            self._is_raw, self._known, self._typed = True, 0, None  # the next line makes a new decoder
+        return super().at_once(block)
 
     def _events(self, found: dict[str, Any], number: int) -> Sequence[Event]:
         fields = self._fields
@@ -178,5 +184,6 @@ def _line_with(fields: Fields, has_dates: bool) -> type[Line]:
         if name.isprintable() and not {'"', "\\"} & set(name)  # which msgspec cannot match
     ]
     is_strict = len(fields.seen) < MOST_IGNORED
-    made: Any = [*ours, *others]
+    raw = [("value", msgspec.Raw, None)] if fields.raw_values and "value" not in renamed else []
+    made: Any = [*ours, *others, *raw]
     return msgspec.defstruct("Line", made, bases=(Line,), kw_only=True, forbid_unknown_fields=is_strict)  # type: ignore[return-value]

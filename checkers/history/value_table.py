@@ -28,7 +28,7 @@ class ValueTable:
     """The values of one history. Equal simple values have equal codes; a pair gets a new code each time."""
 
     def __init__(self, limits: FileLimits = DEFAULT) -> None:
-        self._limits = limits
+        self.limits = limits
         self.pairs = array("q")
         self.kept: list[object] = [None, UNSET]
         self._numbers: dict[object, int] = {None: 0, UNSET: 1}
@@ -61,10 +61,10 @@ class ValueTable:
 
     def comparable(self, value: object) -> object:
         """Return the value in comparable form. Raises NotAValueError, also if it is nested too deeply."""
-        levels = depth(value, self._limits.nesting)
-        if levels > self._limits.nesting:
-            raise NotAValueError(f"has {too_deep(self._limits)}")
-        make_room(self._limits, levels)
+        levels = depth(value, self.limits.nesting)
+        if levels > self.limits.nesting:
+            raise NotAValueError(f"has {too_deep(self.limits)}")
+        make_room(self.limits, levels)
         return freeze(value)
 
     def has(self, value: object) -> bool:

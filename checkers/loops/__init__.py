@@ -59,7 +59,7 @@ class Loops:
         """Return the same integers for reading only."""
         return values
 
-    def bytes_of(self, blob: bytes) -> Integers:
+    def bytes_of(self, blob: bytes | bytearray) -> Integers:
         """Return the bytes for reading only."""
         return blob
 

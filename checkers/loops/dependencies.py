@@ -16,6 +16,7 @@ WW, WR, RW, PROCESS, REALTIME, FREE = range(6)
 FLAWS = 10
 GARBAGE, DUPLICATE, FUTURE, REORDERED, INCOMPATIBLE, ROLLED_BACK, ABORTED, INTERMEDIATE, TORN, INTERNAL = range(FLAWS)
 NONE = -1
+_PRIME, _MULTIPLIER = 2**31 - 1, 2654435769  # Fibonacci hashing within 63 bits
 
 
 class Table(NamedTuple):
@@ -62,25 +63,31 @@ def resolve(table: Table) -> tuple[int, int]:
     A transaction that failed may be repeated with the same values.
     """
     action, key, first, values = table.action, table.key, table.first_value, table.values
-    writers = {(NONE, NONE): NONE}
+    begins = [1] * (table.keys + 1)  # each key has a hash table of its own, which stays in the cache while it is in use
+    for step in range(len(action)):
+        begins[key[step] + 1] += 2 * (action[step] == WRITE)
+    for number in range(table.keys):
+        begins[number + 1] += begins[number]
+    writers = [NONE] * begins[-1]
+
+    def slot_of(step: int, value: int) -> int:
+        begin, end = begins[key[step]], begins[key[step] + 1]
+        slot: int = begin + ((value % _PRIME * _MULTIPLIER & 0xFFFFFFFF) * (end - begin) >> 32)
+        while writers[slot] != NONE and values[first[writers[slot]]] != value:
+            slot = slot + 1 if slot + 1 < end else begin
+        return slot
+
     for step in range(len(action)):
         if action[step] == WRITE:
-            written = key[step], values[first[step]]
-            if written not in writers or table.status[table.transaction[writers[written]]] == FAIL:
-                writers[written] = step
+            slot = slot_of(step, values[first[step]])
+            if writers[slot] == NONE or table.status[table.transaction[writers[slot]]] == FAIL:
+                writers[slot] = step
             elif table.status[table.transaction[step]] != FAIL:
-                return writers[written], step
-    follower = [NONE] * len(action)  # what came next in the last list, which spares most of the hashing
+                return writers[slot], step
     for step in range(len(action)):
         if action[step] == READ:
-            last = NONE
             for place in range(first[step], first[step + 1]):
-                write = follower[last] if last != NONE else NONE
-                if write == NONE or values[first[write]] != values[place]:
-                    write = writers.get((key[step], values[place]), NONE)
-                    if last != NONE:
-                        follower[last] = write
-                values[place] = last = write
+                values[place] = writers[slot_of(step, values[place])]
     return NONE, NONE
 
 

@@ -121,7 +121,7 @@ class Compiled(Loops):
     def view(self, values: Any) -> Integers:  # noqa: ANN401
         return np.frombuffer(values, dtype=np.int64) if len(values) else np.empty(0, dtype=np.int64)
 
-    def bytes_of(self, blob: bytes) -> Integers:
+    def bytes_of(self, blob: bytes | bytearray) -> Integers:
         return np.frombuffer(blob or b"\0", dtype=np.uint8)
 
     def gather(self, values: Integers, places: Integers) -> Integers:

@@ -5,6 +5,7 @@ choose. `register` and `cas-register` are the same specification as long as ther
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import takewhile
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
@@ -27,7 +28,7 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     names the option to use, if several models fit or none does.
     """
     operations = operations if isinstance(operations, History) else list(operations)
-    if has_appends(operations):
+    if has_appends(one.value or one.result for one in takewhile(lambda one: one.value or one.f == "txn", operations)):
         return LIST_APPEND
     kinds, shapes = _few(operations)
     names = {one.f for one in shapes}

@@ -47,10 +47,9 @@ def has_isolation_levels(model: Model) -> bool:
     return model.step in (_on_lists, _on_registers)
 
 
-def has_appends(operations: Iterable[Operation]) -> bool:
-    """Return whether a transaction appends, before any operation whose value is no list of steps."""
-    for one in operations:
-        steps = (one.result or ()) if one.value is None else one.value
+def has_appends(values: Iterable[object]) -> bool:
+    """Return whether a transaction appends, before any value that is neither null nor a list of steps."""
+    for steps in (value for value in values if value is not None):
         if not isinstance(steps, tuple | list) or not all(map(_action, steps)):
             return False
         if writes := {*map(_action, steps)} - {"r"}:

@@ -6,9 +6,11 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.history.recording import TYPES, Numbers
+from splitbrain.checkers.history.text_table import TextTable
 from splitbrain.checkers.history.wording import shown
-from splitbrain.checkers.loops import Loops, dependencies
+from splitbrain.checkers.loops import Loops, dependencies, scanner
 from splitbrain.checkers.loops.dependencies import FLAWS, NONE, READ, UNANSWERED, WRITE, Dependencies, Table, Versions
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, steps_of
@@ -28,7 +30,8 @@ class Transactions:
 
     def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter) -> None:
         self.history, self.loops = history, loops
-        self.table = table = _tabulated(history, are_lists, loops, meter)
+        scanned = _scanned(history, loops) if are_lists else None
+        self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
         require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
         self._require_unique(*loops.of(dependencies.resolve)(table))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
@@ -76,6 +79,32 @@ class Transactions:
     def step(self, step: int) -> TransactionStep:
         transaction = self.owner(step)
         return self.steps(transaction)[int(step - self.table.first_step[transaction])]
+
+
+def _scanned(history: History, loops: Loops) -> Table | None:
+    """Return the table of a history whose values are still text, if they are simple enough."""
+    operations = history.operations
+    if not (loops.compiled and isinstance(operations, RecordedOperations)):
+        return None
+    recording, texts = operations.recording, operations.recording.table
+    if not isinstance(texts, TextTable) or recording.key is not None:
+        return None
+    columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
+    recorded = scanner.Recorded(loops.bytes_of(texts.text), *map(loops.array, columns))
+    count, steps, values = len(history), len(texts.text) // 8 + 1, len(texts.text) // 2  # unused pages cost nothing
+    sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
+    table = Table(True, 0, loops.array(history.columns.events), *(loops.filled(size, 0) for size in sizes))
+    steps = loops.of(scanner.scan)(recorded, table)
+    if steps == NONE:
+        return None
+    loops.of(scanner.renumber)(table.process)
+    return table._replace(
+        keys=loops.of(scanner.renumber)(table.key[:steps]),
+        transaction=table.transaction[:steps],
+        action=table.action[:steps],
+        key=table.key[:steps],
+        values=table.values[: table.first_value[steps]],
+    )
 
 
 def _tabulated(history: History, are_lists: bool, loops: Loops, meter: Meter) -> Table:
