@@ -14,6 +14,7 @@ from splitbrain.harness.systems.client import is_answer
 from splitbrain.harness.systems.cluster import FOREGROUND
 
 _POLL_S = 1.0
+_SILENCE_NS = 1_500_000_000
 _ENOUGH_FAILURES = 10
 
 
@@ -49,6 +50,16 @@ async def killed_by_others(environment: Environment) -> str | None:
         return None
     told = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
     return f"{told}, which the harness did not send: perhaps the machine ran out of memory"
+
+
+def is_down(events: Sequence[Event], now_ns: int) -> bool:
+    """Return whether a cluster that has served has not done so for a while, although clients have tried."""
+    has_failed = False
+    for event in reversed(events):
+        if is_answer(event):
+            return has_failed and now_ns - event.time > _SILENCE_NS
+        has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
+    return False
 
 
 def served_before(events: Sequence[Event]) -> bool:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import ClassVar
 
 import pytest
 
+from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -18,6 +20,7 @@ from splitbrain.harness.nemesis.fault import Injection, NodeFault
 from splitbrain.harness.nemesis.partition import Cut
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.targets import NothingToHit, Trigger
+from splitbrain.harness.run.oversight import is_down
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from synthetic import requested
@@ -390,3 +393,17 @@ def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, 
     assert ended.evidence, begun
     assert problem is None
     assert it.ledger.open == {}
+
+
+@pytest.mark.parametrize(
+    ("completions", "now_s", "begins"),
+    [(["ok", "info"], 2, False), (["ok", "info"], 1, True), (["fail", "ok"], 9, True), (["fail"], 9, True)],
+    ids=["down", "only just", "idle", "never served"],
+)
+def test_no_fault_is_drawn_while_the_cluster_is_down(tmp_path, completions, now_s, begins):
+    events = [Event(time=0, type=kind, process=0, f="write") for kind in completions]
+    world = World(tmp_path, ())
+    down = partial(is_down, events, now_s * 10**9)
+    controller = FaultController(world.environment, world.cluster, world.ledger, Random(1), down)
+    world.run(lambda: controller.begin(Imagined()))
+    assert ("apply" in world.trail.steps) == begins
