@@ -165,8 +165,12 @@ def thaw(value: object) -> object:
 
 def plain(value: object) -> object:
     """Return the value as JSON can hold it: sets as lists, and what is not of JSON's types as text."""
-    if value is None or isinstance(value, str | int | float):
+    if value is None or isinstance(value, int):
         return value
+    if isinstance(value, float):
+        return float(value)  # msgspec encodes no subclass, such as that of EDN
+    if isinstance(value, str):
+        return value.encode(errors="backslashreplace").decode()
     if isinstance(value, Boolean):
         return value.value
     if isinstance(value, list | tuple):

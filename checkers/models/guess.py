@@ -5,7 +5,7 @@ choose. `register` and `cas-register` are the same specification as long as ther
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import takewhile
+from itertools import islice
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
@@ -18,6 +18,7 @@ from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 Kinds = Sequence[Operation]
 MODEL_HINT = "name one with --model"
 SHOWN = 8
+FIRST_TRANSACTIONS = 10_000  # of which one must append
 FIRST = 200  # operations that show where versions begin, and what reads return
 
 
@@ -28,7 +29,7 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     names the option to use, if several models fit or none does.
     """
     operations = operations if isinstance(operations, History) else list(operations)
-    if has_appends(one.value or one.result for one in takewhile(lambda one: one.value or one.f == "txn", operations)):
+    if has_appends(one.value or one.result for one in islice(operations, FIRST_TRANSACTIONS)):
         return LIST_APPEND
     kinds, shapes = _few(operations)
     names = {one.f for one in shapes}

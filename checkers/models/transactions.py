@@ -60,6 +60,8 @@ def has_appends(values: Iterable[object]) -> bool:
 def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
     asked, answered = operation.value, operation.result
+    if asked is None and answered is None and operation.f != "txn":  # such as Jepsen's :init
+        return []
     if operation.status != "ok":
         steps = _parsed((answered or ()) if asked is None and operation.status == "fail" else asked, are_lists)
         return [step._replace(value=UNSET) if step.action == "r" else step for step in steps]

@@ -46,7 +46,8 @@ def check_isolation(
         transactions = Transactions(history, model == LIST_APPEND, loops, meter)
     except SpentError as spent:
         return replace(unknown, reason=f"{spent} before the dependencies were known")
-    if OK not in transactions.table.status:
+    table = transactions.table
+    if not any(table.status[owner] == OK for owner in table.transaction):
         return replace(unknown, reason="no transaction succeeded")
     return _Findings(transactions, asked, meter).result(unknown)
 

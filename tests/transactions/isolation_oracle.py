@@ -226,14 +226,16 @@ def compare(seed, model, loops=None):
     history = random_history(seed, model)
     if not any(one.status == "ok" for one in history):
         return []
-    for level in LEVELS:
-        result = check_isolation(history, model, level, Meter(Budget()), loops)
-        if result.verdict is Verdict.VALID:
-            replay(history, result.schedule, level)  # by the rules of brute force, which would find it
-        else:
-            assert result.verdict is Verdict.INVALID, (seed, level)
-            assert not brute_force(history, level), (seed, level)
+    result = check_isolation(history, model, None, Meter(Budget()), loops)
     anomalies = result.isolation.anomalies
+    for level in LEVELS:
+        if any(level in anomaly.rules_out for anomaly in anomalies):
+            assert not brute_force(history, level), (seed, level)
+            continue
+        if level in result.isolation.strongest and level != result.isolation.level:
+            result = check_isolation(history, model, level, Meter(Budget()), loops)
+        assert result.verdict is Verdict.VALID, (seed, level)
+        replay(history, result.schedule, level)  # by the rules of brute force, which would find it too
     for anomaly in anomalies:
         confirm(history, anomaly)
     if model == "list-append" and anomalies and all(one.cycle or one.cases for one in anomalies):

@@ -6,6 +6,7 @@ from pathlib import Path
 from random import Random
 from xml.etree import ElementTree
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -93,6 +94,18 @@ def test_the_examples_are_what_the_guide_says():
 )
 def test_outcomes_and_values(lines, expected):
     assert found(check(history(*lines), MODELS[lines[0].startswith("w")])) == expected
+
+
+def test_a_file_of_jepsen_may_have_any_values_and_other_operations(tmp_path):
+    setup = "{:type :invoke :f :init :process 5}\n{:type :ok :f :init :process 5}\n"
+    bank = (DOCS / EXAMPLES[0][0]).read_text().replace("10]", "1.5]").replace(":ann", '"<a>\\u001b"')
+    (tmp_path / "history.edn").write_text(setup + bank)
+    made = formats.read(tmp_path)
+    anomaly = check(made, models.guess(made)).anomaly
+    assert msgspec.json.decode(msgspec.json.encode(anomaly), type=type(anomaly)).rule == "G-single"
+    assert "\x1b" not in anomaly.table()
+    assert "<a>" not in svg(anomaly)
+    assert check(made.part([0]), "list-append").verdict is Verdict.UNKNOWN
 
 
 def test_snapshot_isolation_may_need_a_proof_by_cases():
