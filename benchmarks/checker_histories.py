@@ -1,15 +1,20 @@
-"""Random histories of a real register, valid and spoiled, for the benchmarks and the fuzz test of the checkers.
+"""Random histories of real objects, valid and spoiled, for the benchmarks and the fuzz tests of the checkers.
 
 Every operation takes effect at one moment between its call and its return, a crashed one at some moment after its call.
 """
 
 import heapq
+from collections.abc import Callable
+from itertools import count as numbers
 from random import Random
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers import Operation
+
+Act = Callable[[bool], tuple[str, object, object, str | None]]
+"""`act(happens)` chooses an operation and applies it if it happens. It returns its name, argument, result and key."""
 
 
 def register_history(
@@ -99,4 +104,116 @@ def _spoiled(random: Random, operations: list[Operation], result: "object") -> l
     spoiled = list(operations)
     place = random.choice(reads)
     spoiled[place] = replace(spoiled[place], result=result(spoiled[place].result))
+    return spoiled
+
+
+def simulated(
+    random: Random, act: Act, count: int, clients: int, unfinished: float = 0.0, dropped: float = 0.5
+) -> list[Operation]:
+    """Return the operations of busy clients. A share is `unfinished`, and of those a share `dropped` has no effect."""
+    free = sorted((random.random(), client) for client in range(clients))
+    spans = []
+    for _ in range(count):
+        (now, client), length = free[0], random.expovariate(1.0) + 0.01
+        spans.append((now + random.random() * length, now, now + length, client))
+        heapq.heapreplace(free, (now + length + random.random() * 0.1, client))
+    operations = []
+    for number, (_, call, back, client) in enumerate(sorted(spans)):
+        crashed = random.random() < unfinished
+        f, value, result, key = act(not crashed or random.random() >= dropped)
+        one = Operation(f=f, value=value, result=result, key=key, process=client, call_time=call, return_time=back)
+        if crashed:
+            one = replace(one, status="info", result=None, return_time=None, process=clients + number)
+        operations.append(one)
+    return operations
+
+
+def a_queue(random: Random, name: str, values: int | None = None, depth: int = 0) -> Act:
+    """Return a queue or stack of that model, with that many values or unique ones. With a `depth`, it is filled so far
+    and then emptied.
+    """
+    put, take = ("push", "pop") if name == "stack" else ("enqueue", "dequeue")
+    heap: list[tuple[float, int]] = []
+    turns = numbers()
+
+    def act(happens: bool) -> tuple[str, object, object, None]:
+        turn = next(turns)
+        if turn >= depth if depth else random.random() < 0.5:
+            return take, None, heapq.heappop(heap)[1] if heap and happens else None, None
+        unique = random.randrange(100) * 10**7 + turn if name == "priority-queue" else turn
+        value = random.randrange(values) if values else unique
+        if happens:
+            rank = {"queue": turn, "stack": -turn, "priority-queue": value, "unordered-queue": random.random()}[name]
+            heapq.heappush(heap, (rank, value))
+        return put, value, None, None
+
+    return act
+
+
+def a_set(random: Random, elements: int) -> Act:
+    held: set[int] = set()
+
+    def act(happens: bool) -> tuple[str, object, object, None]:
+        f, element = random.choice(["add", "remove", "read"]), random.randrange(elements)
+        if f == "read":
+            return f, None, sorted(held), None
+        if happens:
+            (held.add if f == "add" else held.discard)(element)
+        return f, element, None, None
+
+    return act
+
+
+def a_counter(random: Random) -> Act:
+    total = 0
+
+    def act(happens: bool) -> tuple[str, object, object, None]:
+        nonlocal total
+        if random.random() < 0.5:
+            return "read", None, total, None
+        amount = random.randint(1, 3)
+        total += amount * happens
+        return "add", amount, None, None
+
+    return act
+
+
+def a_multi_register(random: Random, registers: int, values: int) -> Act:
+    held: dict[int, int] = {}
+
+    def act(happens: bool) -> tuple[str, object, object, None]:
+        names = random.sample(range(registers), 2)
+        if random.random() < 0.5:
+            return "read", None, [(name, held.get(name)) for name in names], None
+        written = [(name, random.randrange(values)) for name in names]
+        held.update(written if happens else ())
+        return "write", written, None, None
+
+    return act
+
+
+def a_store(random: Random, keys: int) -> Act:
+    texts: dict[str, str] = {}
+
+    def act(happens: bool) -> tuple[str, object, object, str]:
+        f, key = random.choice(["get", "put", "append"]), str(random.randrange(keys))
+        if f == "get":
+            return f, None, texts.get(key, ""), key
+        value = f"{random.randrange(10**6)} "
+        if happens:
+            texts[key] = value if f == "put" else texts.get(key, "") + value
+        return f, value, None, key
+
+    return act
+
+
+def swapped(random: Random, operations: list[Operation], reach: int = 100) -> list[Operation]:
+    """Return the same with the results of two takes exchanged, at most that many takes apart. It may still be valid."""
+    takes = [place for place, one in enumerate(operations) if one.value is None and one.status == "ok"]
+    spoiled = list(operations)
+    if len(takes) > 1:
+        number = random.randrange(len(takes) - 1)
+        first, second = takes[number], random.choice(takes[number + 1 : number + 1 + reach])
+        spoiled[first] = replace(operations[first], result=operations[second].result)
+        spoiled[second] = replace(operations[second], result=operations[first].result)
     return spoiled

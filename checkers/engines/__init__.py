@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import reference as wing_gong
 from splitbrain.checkers.engines import register as unique_register
-from splitbrain.checkers.engines import results as likely_order
 from splitbrain.checkers.engines import search
 from splitbrain.checkers.engines import versions as version_order
 from splitbrain.checkers.engines import walk as completion_order
-from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
+from splitbrain.checkers.engines.replay import replay
 from splitbrain.checkers.engines.search.frontier import Frontier
 from splitbrain.checkers.engines.search.shared_graphs import may_be_shared
 from splitbrain.checkers.engines.shortcuts import by_parts, by_rules
@@ -28,6 +28,7 @@ from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import loops_for
 from splitbrain.checkers.models import Model, NotApplicableError
 from splitbrain.checkers.models.guard import is_ours
+from splitbrain.checkers.models.queues import QUEUES
 
 STEPS_PER_PART = 5_000
 SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
@@ -64,11 +65,26 @@ def _register(question: Question) -> Decision | None:
     return _on_relevant(question, lambda operations: unique_register.decide(operations, question.model, question.loops))
 
 
+def _put_and_take(question: Question) -> Decision | None:
+    from splitbrain.checkers.engines import put_and_take
+
+    return put_and_take.decide(question.history, question.model, question.meter, question.loops)
+
+
 def _results(question: Question) -> Decision | None:
-    """Return the decision that the results lead to, or what the rules have against them."""
+    """Return the order that the model derives from the results if it replays, or what the rules have against them."""
     history, model, meter, *_ = question
-    found = _on_relevant(question, lambda operations: likely_order.decide(operations, model, meter))
-    return found or by_rules(history, model)
+
+    def replayed(relevant: Sequence[Operation]) -> Decision | None:
+        assert model.likely_order is not None, "the engine applies"
+        operations = list(relevant)
+        order = model.likely_order(operations)
+        if order is None or replay(order, operations, model, meter.part()) is not None:
+            return None
+        place_of = {one.call_rank: place for place, one in enumerate(operations)}
+        return Decision(Answer.LINEARIZED, "results", order=[place_of[one.call_rank] for one in order])
+
+    return _on_relevant(question, replayed) or by_rules(history, model)
 
 
 def _search(question: Question) -> Decision:
@@ -86,6 +102,10 @@ def _search_is_slower(question: Question) -> bool:
     return not (question.loops.compiled and may_be_shared(question.model))
 
 
+def _is_queue(question: Question) -> bool:
+    return question.model.datatype in QUEUES
+
+
 def _has_unique_values(question: Question) -> bool:
     return question.model.single_value and unique_register.is_likely(question.history)
 
@@ -95,6 +115,7 @@ IN_ORDER = (
     Engine("walk", _search_is_slower, _walk, "the order of completions decides it"),
     Engine("versions", lambda question: question.model.versioned, _versions, "replies carry version numbers"),
     Engine("register", _has_unique_values, _register, "every value read was written once"),
+    Engine(PUT_AND_TAKE, _is_queue, _put_and_take, "each value is put once and taken once"),
     Engine("results", lambda question: question.model.likely_order is not None, _results, "the results show the order"),
     SEARCH,
 )
@@ -134,6 +155,10 @@ def _decide(question: Question, name: str) -> Decision:
 
 def refuted(history: History, model: Model, meter: Meter, closely: bool) -> Decision | None:
     """Return a refutation by the rules of the model or, if `closely`, by a part of the history; else None."""
+    question = Question(history, model, meter, loops_for(len(history)))
+    if not closely and _is_queue(question):
+        found = _put_and_take(question)
+        return found if found and found.answer is Answer.REFUTED else None
     if not closely:
         return by_rules(history, model)
 

@@ -7,6 +7,8 @@ import msgspec
 
 from splitbrain.checkers.models import Model, State
 
+PUT_AND_TAKE = "put-and-take"
+
 
 class Answer(Enum):
     """How an engine ended."""

@@ -5,7 +5,8 @@ from collections.abc import Iterable, Sequence
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.models import ILLEGAL, Model, State
+from splitbrain.checkers.models import ILLEGAL, Model
+from splitbrain.checkers.models.in_place import in_place
 
 FIRST_RANKS = 1 << 10
 UNFINISHED = "the budget ran out before it was replayed"
@@ -19,8 +20,8 @@ def replay(
     Returns UNFINISHED if the budget runs out.
     """
     meter = meter or Meter(Budget())
-    state: State = model.initial
-    step, spend, latest_call = model.step, meter.spend, -1
+    state, step = in_place(model)
+    spend, latest_call = meter.spend, -1
     placed = bytearray(FIRST_RANKS)
     for operation in witness:
         call = operation.call_rank

@@ -5,26 +5,28 @@ from itertools import pairwise
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.history import History
-from splitbrain.checkers.models import Illegal, Model, State
+from splitbrain.checkers.models import Illegal, Model
+from splitbrain.checkers.models.in_place import in_place
+from splitbrain.checkers.models.queues import QUEUES
 
 NAME = "walk"
 
 
 def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     """Return a linearization, or a refutation if no two operations overlap; None if another order may be legal. O(n)"""
-    operations, step, observes = history.operations, model.step, model.observes
-    state: State = model.initial
+    operations, observes = history.operations, model.observes
+    state, step = in_place(model)
     order: list[int] = []
     for code in history.columns.events:
-        if code >= 0 or not observes(operations[~code]):
+        if code >= 0 or not observes(operation := operations[~code]):
             continue
         if not meter.spend():
             return Decision(Answer.EXHAUSTED, NAME, progress=f"{len(order)} operations in order of completion")
-        after = step(state, operations[~code])
+        after = step(state, operation)
         if isinstance(after, Illegal):
-            if not _is_sequential(history, model, ~code):
+            if model.datatype in QUEUES or not _is_sequential(history, model, ~code):  # their engine says why
                 return None
-            return Decision(Answer.REFUTED, NAME, blocked=~code, states=(state,))
+            return Decision(Answer.REFUTED, NAME, blocked=~code)
         state = after
         order.append(~code)
     return Decision(Answer.LINEARIZED, NAME, order=order)

@@ -26,7 +26,7 @@ class Loops:
     register: Functions = MappingProxyType(vars(register_kernel))
 
     def of(self, loop: Loop) -> Loop:
-        """Return a function of this package that calls only others of its own module."""
+        """Return a function of this package that allocates nothing."""
         return loop
 
     def shared(self, values: Integers) -> MutableSequence[int]:

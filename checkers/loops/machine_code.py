@@ -9,7 +9,7 @@ import os
 import sys
 from array import array
 from collections.abc import Callable, MutableSequence
-from functools import cache
+from functools import cache, partial
 from itertools import accumulate
 from operator import mul
 from types import FunctionType, ModuleType
@@ -85,7 +85,15 @@ def _jit_search(name: str) -> Jit:
 
 @cache
 def _compile_alone(module: str) -> Functions:
-    return _compile((sys.modules[module],), lambda _: numba.njit(cache=True))
+    """Return the functions of a module. They allocate nothing, so that counting references would only cost time."""
+    return _compile(_with_callees(sys.modules[module]), lambda _: partial(_cached, forceinline=True, _nrt=False))
+
+
+def _with_callees(module: ModuleType) -> tuple[ModuleType, ...]:
+    """Return the modules of loops from which this one imports functions, directly or not, and then itself."""
+    names = {one.__module__ for one in vars(module).values() if isinstance(one, FunctionType)} - {module.__name__}
+    called = [sys.modules[name] for name in sorted(names) if name.startswith(f"{__package__}.")]
+    return (*(one for other in called for one in _with_callees(other)), module)
 
 
 class Compiled(Loops):
@@ -119,7 +127,7 @@ class Compiled(Loops):
         return np.array(values, dtype=np.int64)
 
     def view(self, values: Any) -> Integers:  # noqa: ANN401
-        return np.frombuffer(values, dtype=np.int64) if len(values) else np.empty(0, dtype=np.int64)
+        return np.frombuffer(values, dtype=f"i{values.itemsize}")
 
     def bytes_of(self, blob: bytes | bytearray) -> Integers:
         return np.frombuffer(blob or b"\0", dtype=np.uint8)

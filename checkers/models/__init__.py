@@ -11,13 +11,12 @@ from splitbrain.checkers.models.locks import fenced_lock, lock, mutex
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
-from splitbrain.checkers.models.queues import queue, stack
+from splitbrain.checkers.models.queues import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
 from splitbrain.checkers.models.revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.sets import set_model
 from splitbrain.checkers.models.transactions import list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids
-from splitbrain.checkers.models.unordered_queue import unordered_queue
 
 __all__ = [
     "ILLEGAL",
@@ -43,6 +42,7 @@ __all__ = [
     "multi_register",
     "mutex",
     "nondeterministic",
+    "priority_queue",
     "queue",
     "register",
     "revision_register",
@@ -71,6 +71,7 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "lock": lock,
     "fenced-lock": fenced_lock,
     "unordered-queue": unordered_queue,
+    "priority-queue": priority_queue,
     "unique-ids": unique_ids,
     "bank": bank,
     "list-append": list_append,

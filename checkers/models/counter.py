@@ -20,6 +20,7 @@ def counter(initial: object = None) -> Model:
         "counter",
         start,
         _counter_step,
+        datatype="counter",
         operations=frozenset({"add", "read"}),
         reads=frozenset({"read"}),
         commutes=_is_silent_add,

@@ -48,6 +48,7 @@ def guarded(model: Model) -> Model:
     return replace(
         model,
         step=BuiltInStep(model) if ours else UserStep(model, plain),
+        datatype=model.datatype if ours and is_ours(model.observes) else "",
         observes=model.observes if is_ours(model.observes) else _Observes(model, plain),
         footprint=None if model.footprint is None else _Footprint(model, plain),
         with_gaps=None if model.with_gaps is None else guarded(model.with_gaps),

@@ -191,7 +191,7 @@ def _listed(names: Iterable[str]) -> str:
 SHAPES: dict[str, tuple[frozenset[str], Callable[[Kinds], bool]]] = {
     "register": (frozenset({"read", "write", "cas"}), _one_value),
     "multi-register": (frozenset({"read", "write", "txn"}), _registers_at_once),
-    "set": (frozenset({"add", "remove", "read"}), _set),
+    "set": (frozenset({"add", "remove", "contains", "read"}), _set),
     "counter": (frozenset({"add", "read"}), _counter),
     "kv": (frozenset({"get", "put", "append"}), _texts),
     "queue": (frozenset({"enqueue", "dequeue", "drain"}), _anything),

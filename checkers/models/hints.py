@@ -124,7 +124,11 @@ def element_projections(initial: State, whole: Callable[[State], Model]) -> Proj
             return operation if operation.value in element.elements else None
         if operation.f == "read":
             return replace(operation, result=int(element in elements(operation.result)))
-        return replace(operation, f="write", value=int(operation.f == "add")) if operation.value == element else None
+        if operation.value != element:
+            return None
+        if operation.f == "contains":
+            return replace(operation, f="read", value=None, result=int(bool(operation.result)))
+        return replace(operation, f="write", value=int(operation.f == "add"))
 
     return Projections(
         names=lambda operation: (

@@ -68,6 +68,10 @@ class Hints:
     """Returns whether an operation constrains or changes anything. Ignoring all others does not change the verdict. By
     default, only failed operations are ignored."""
 
+    datatype: str = ""
+    """Set by built-in models: which data type the step implements, so that engines can use their own knowledge of it.
+    It is ignored once `step` or `observes` is a user's."""
+
     single_value: bool = False
     """The state is one value: `read` returns it, `write` sets it, and `cas` replaces it if it equals the old value."""
 

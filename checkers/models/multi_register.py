@@ -56,6 +56,7 @@ def multi_register(initial: object = None) -> Model:
         "multi-register",
         start,
         _step,
+        datatype="multi-register",
         operations=frozenset({"read", "write", "txn"}),
         reads=frozenset({"read"}),
         satisfiable=_written_before(start),
@@ -135,13 +136,18 @@ def _parsed(value: object, reported: bool) -> list[Step]:
 
 def _step(state: State, operation: Operation) -> State | Illegal:
     assert isinstance(state, frozenset)
-    found = dict(state)
+    held = dict(state)
+    return frozenset(held.items()) if applied(operation, held) else ILLEGAL
+
+
+def applied(operation: Operation, held: dict[State, State]) -> bool:
+    """Apply the operation to the registers, and return whether it is legal."""
     for writes, name, value in steps(operation):
         if writes:
-            found[name] = value
-        elif value is not UNSET and found.get(name) != value:
-            return ILLEGAL
-    return frozenset(found.items())
+            held[name] = value
+        elif value is not UNSET and held.get(name) != value:
+            return False
+    return True
 
 
 def registers(operations: Iterable[Operation]) -> set[State]:

@@ -11,7 +11,14 @@ from msgspec import UNSET
 
 from splitbrain.checkers.history.operation import NEVER, Key, Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, State, Step, frozen_initial
-from splitbrain.checkers.models.registers import READ_WRITE_CAS, READS, cas_argument, cas_register, saw_mismatch
+from splitbrain.checkers.models.registers import (
+    READ_WRITE_CAS,
+    READS,
+    cas_argument,
+    cas_register,
+    saw_mismatch,
+    updates,
+)
 
 NO_VERSION = -1
 
@@ -42,7 +49,7 @@ def may_be_counts(operations: Iterable[Operation]) -> bool:
     left: Counter[Key] = Counter()
     highest: dict[Key, int] = {}
     for one in operations:
-        left[one.key] += _updates(one)
+        left[one.key] += updates(one)
         if one.version is not None:
             highest[one.key] = max(one.version, highest.get(one.key, 0))
     return all(version <= left[key] for key, version in highest.items())
@@ -63,19 +70,15 @@ def _version(operation: Operation, start: State) -> int | None:
     return None if operation.status == "info" or _found(operation) == start else operation.version
 
 
-def _updates(operation: Operation) -> bool:
-    return operation.f != "read" and operation.status != "fail"
-
-
 def _step(plain: Step, start: State) -> Step:
     def step(state: tuple[State, int], operation: Operation) -> State | Illegal:
         value, version = state
         after = plain(value, operation)
         if isinstance(after, Illegal):
             return ILLEGAL
-        if _updates(operation) and after == start:  # the key may be gone, and begin anew
+        if updates(operation) and after == start:  # the key may be gone, and begin anew
             return after, NO_VERSION
-        least, seen = version + _updates(operation), _version(operation, start)
+        least, seen = version + updates(operation), _version(operation, start)
         if seen is None:
             return after, least
         return (after, seen) if seen >= least else ILLEGAL
@@ -95,10 +98,10 @@ def _by_version(start: State) -> Callable[[Sequence[Operation]], list[Operation]
 
         def place(one: Operation) -> tuple[int, bool, int]:
             version = _version(one, start)
-            return (made.get(_found(one), NO_VERSION) if version is None else version), not _updates(one), one.call_rank
+            return (made.get(_found(one), NO_VERSION) if version is None else version), not updates(one), one.call_rank
 
-        known = [one for one in operations if one.returned and (not _updates(one) or _found(one) in made)]
-        unseen = [one for one in operations if one.returned and _updates(one) and _found(one) not in made]
+        known = [one for one in operations if one.returned and (not updates(one) or _found(one) in made)]
+        unseen = [one for one in operations if one.returned and updates(one) and _found(one) not in made]
         order = _with_unseen(sorted(known, key=place), unseen, made)
         return _with_unfinished(order, {_found(one): one for one in operations if not one.returned}, start)
 
@@ -114,7 +117,7 @@ def _with_unseen(order: list[Operation], unseen: list[Operation], made: Mapping[
     found: list[Operation] = []
     version = NO_VERSION
     for place, one in enumerate(order):
-        if _updates(one):  # which hides the values of those right before it
+        if updates(one):  # which hides the values of those right before it
             while waiting and waiting[0].call_rank < earliest[place] and version + 1 < made[_found(one)]:
                 found.append(waiting.popleft())
                 version += 1

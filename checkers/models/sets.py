@@ -1,6 +1,6 @@
 """Sets: the model, what a read lost or resurrected, and the order in which a set grew."""
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -8,21 +8,25 @@ from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.hints import Pair, element_projections, elements, put_before, repeated
+from splitbrain.checkers.models.membership import by_elements, found_it, wrong_answer
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, frozen_initial
 from splitbrain.checkers.models.stale_reads import FindAnomaly, Observation, Stale, Update, stale_observations
 
+READS = frozenset({"contains", "read"})
+
 
 def set_model(initial: object = None) -> Model:
-    """Return a set: `add` or `remove` one element, `read` all of them as a set, or as a list in any order."""
+    """Return a set: `add` or `remove` an element, ask whether it `contains` one, `read` all of them in any order."""
     start = elements(frozen_initial("set", initial))
     return Model(
         "set",
         start,
         _set_step,
-        operations=frozenset({"add", "remove", "read"}),
-        reads=frozenset({"read"}),
+        datatype="set",
+        operations=frozenset({"add", "remove", "contains", "read"}),
+        reads=READS,
         satisfiable=put_before(start),
-        likely_order=by_reads,
+        likely_order=lambda operations: by_reads(operations) or by_elements(operations, start),
         projections=element_projections(start, set_model),
         find_anomaly=lost_or_resurrected(start),
     )
@@ -30,11 +34,18 @@ def set_model(initial: object = None) -> Model:
 
 def _set_step(state: State, operation: Operation) -> State | Illegal:
     assert isinstance(state, frozenset)
-    if operation.f == "read":
-        found = operation.result
-        agrees = operation.status != "ok" or (elements(found) == state and repeated(found) is None)
-        return state if agrees else ILLEGAL
+    if operation.f in READS:
+        return state if agrees(operation, state) else ILLEGAL
     return state | {operation.value} if operation.f == "add" else state - {operation.value}
+
+
+def agrees(read: Operation, held: Set[State]) -> bool:
+    """Return whether a `read` or `contains` is legal in a set of these elements."""
+    if read.status != "ok":
+        return True
+    if read.f == "contains":
+        return found_it(read) == (read.value in held)
+    return elements(read.result) == held and repeated(read.result) is None
 
 
 # Elements of a set that a read lost or resurrected, found without comparing every read with every element.
@@ -63,9 +74,11 @@ def lost_or_resurrected(initial: frozenset[Hashable]) -> FindAnomaly:
     """Return the rule for a set with these initial elements."""
 
     def found(operations: Sequence[Operation]) -> Anomaly | None:
-        changes = [one for one in operations if one.f != "read" and one.status != "fail"]
+        changes = [one for one in operations if one.f not in READS and one.status != "fail"]
         reads = sorted((one for one in operations if one.f == "read" and one.returned), key=_returned)
-        wrong = (_twice(reads), _extra(changes, reads, initial), _lost(changes, reads, initial))
+        wrong = [_twice(reads), _extra(changes, reads, initial), _lost(changes, reads, initial)] if reads else []
+        if any(one.f == "contains" for one in operations):
+            wrong.append(wrong_answer(operations, initial))
         first = min((one for one in wrong if one is not None), key=lambda one: _returned(one.blocked), default=None)
         return first or out_of_step([*changes, *reads])
 

@@ -1,0 +1,52 @@
+"""The operations on a queue or stack as two columns of integers: what each did, and to which value."""
+
+from collections.abc import Sequence
+from itertools import count
+from typing import NamedTuple
+
+from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.values import PLAIN
+from splitbrain.checkers.loops import Loops, queue_rows
+from splitbrain.checkers.loops.search_arrays import Integers
+from splitbrain.checkers.loops.sweep import FIFO, IGNORED, LIFO, PRIORITY, PUT, TAKE, UNORDERED
+from splitbrain.checkers.models import Model, ModelError, State
+from splitbrain.checkers.models.queues import priority, starts_empty
+
+DISCIPLINES = {"queue": FIFO, "stack": LIFO, "priority-queue": PRIORITY, "unordered-queue": UNORDERED}
+
+
+class Rows(NamedTuple):
+    """See `loops.sweep`. Values are numbered from 1 up to at most the number of operations; null is 0."""
+
+    discipline: int
+    role: Integers
+    value: Integers
+
+
+def rows_of(operations: Sequence[Operation], model: Model, loops: Loops) -> Rows | None:
+    """Return the rows, or None if something was there at the start, null was put, or a value has no priority."""
+    if not starts_empty(model):
+        return None
+    discipline, compiled = DISCIPLINES[model.datatype], loops.of(queue_rows)
+    put = "push" if discipline == LIFO else "enqueue"
+    values: list[State]
+    if isinstance(operations, RecordedOperations):
+        recording, table = operations.recording, operations.recording.table
+        role, codes = loops.filled(len(operations), 0), loops.filled(len(operations), 0)
+        columns = operations.calls, operations.ends, recording.code, recording.value
+        compiled.read_recording(*map(loops.view, columns), recording.names.get(put, -1), role, codes)
+        codes_will_do = discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.kept))
+        values = [*loops.listed(codes)] if codes_will_do else [*map(table.value, loops.listed(codes))]
+        null = table.code(None) if codes_will_do else None
+    else:
+        role = loops.array([IGNORED if one.status == "fail" else PUT if one.f == put else TAKE for one in operations])
+        values, null = [one.value if one.f == put else one.result for one in operations], None
+    numbers: dict[State, int] = {null: 0}
+    if discipline == PRIORITY:
+        try:
+            numbers.update(zip(sorted({*values} - {None}, key=priority), count(1)))
+        except ModelError:  # the model will say where
+            return None
+    value = loops.array([*map(numbers.setdefault, values, count(1))])
+    return Rows(discipline, role, value) if compiled.mark_empty(role, value) else None

@@ -1,0 +1,32 @@
+"""The roles and values of operations on a queue or stack. On integers, interpreted or compiled."""
+
+from splitbrain.checkers.history.recording import FAIL, INFO, OK, TYPE, TYPE_BITS
+from splitbrain.checkers.history.value_table import NOTHING
+from splitbrain.checkers.loops.search_arrays import Integers
+from splitbrain.checkers.loops.sweep import EMPTY, IGNORED, PUT, TAKE
+
+
+def read_recording(
+    calls: Integers, ends: Integers, code: Integers, value: Integers, put: int, role: Integers, moved: Integers
+) -> None:
+    """Write the role of each recorded operation, and the code of the value that it put or took."""
+    for operation in range(len(calls)):
+        call, end = calls[operation], ends[operation]
+        status = code[end] & TYPE if end >= 0 else INFO
+        if status == FAIL:
+            role[operation], moved[operation] = IGNORED, NOTHING
+        elif code[call] >> TYPE_BITS == put:
+            role[operation], moved[operation] = PUT, value[call]
+        else:
+            role[operation], moved[operation] = TAKE, value[end] if status == OK else NOTHING
+
+
+def mark_empty(role: Integers, value: Integers) -> bool:
+    """Mark the takes without a value. Return false if null was put, which makes them ambiguous."""
+    for operation in range(len(role)):
+        if value[operation] == 0:
+            if role[operation] == PUT:
+                return False
+            if role[operation] == TAKE:
+                role[operation] = EMPTY
+    return True
