@@ -10,16 +10,16 @@ The effort is bounded, so that it is small compared with a hard search. Long his
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines.cuts import beginning_at, starts
 from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.engines.search.state_graph import StateGraph
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columns import Columns
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.loops.transitions import IRRELEVANT
-from splitbrain.checkers.models import Model
+from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.models import Illegal, Model
 
 RULES, PARTS = "rules", "parts"
 CONTRADICTED = "a few operations contradict each other, whatever else happened"
@@ -114,35 +114,32 @@ def _overlap(earlier: Operation, one: Operation) -> bool:
     return earlier.return_rank > one.call_rank
 
 
-def first_unsatisfiable(graph: StateGraph, events: Sequence[int], kind_of: Sequence[int]) -> int:
+def first_unsatisfiable(columns: Columns, model: Model) -> int:
     """Return the first operation to return that is legal in no reachable state, or -1 if none is known.
 
     Sound, since every operation is assumed to take place at any time and as often as it likes.
     """
-    flags = graph.loops.listed(graph.flags)
-    relevant = [code for code in events if flags[kind_of[code if code >= 0 else ~code]] != IRRELEVANT]
-    legal = _legal_kinds(graph, {kind_of[code]: None for code in relevant if code >= 0})
-    if legal is None:
-        return -1
-    return next((~code for code in relevant if code < 0 and kind_of[~code] not in legal), -1)
+    unmet = {number: kind for number, kind in enumerate(columns.kinds) if model.is_relevant(kind)}
+    if model.satisfiable is not None:
+        fits = model.satisfiable([*unmet.values()])
+        unmet = {number: kind for number, kind in unmet.items() if not fits(kind)}
+    else:
+        unmet = _never_legal(unmet, model)
+    return next((~code for code in columns.events if code < 0 and columns.kind[~code] in unmet), -1) if unmet else -1
 
 
-def _legal_kinds(graph: StateGraph, usable: Iterable[int]) -> set[int] | None:
-    """Return the kinds that are legal in some state that these kinds can reach, or None if there are many states."""
-    if graph.model.satisfiable is not None:
-        fits = graph.model.satisfiable([graph.kinds[kind] for kind in usable])
-        return {kind for kind in usable if fits(graph.kinds[kind])}
-    reached, legal = {0}, set()
-    waiting = [0]
-    while waiting:
+def _never_legal(kinds: dict[int, Operation], model: Model) -> dict[int, Operation]:
+    """Return the kinds that are legal in no state that they can reach; none if there are many states."""
+    reached, waiting, unmet = {exact_key(model.initial)}, [model.initial], dict(kinds)
+    while waiting and unmet:
         state = waiting.pop()
-        for kind in usable:
-            after = graph.step(kind, state)
-            if after >= 0:
-                legal.add(kind)
-                if after not in reached:
-                    reached.add(after)
+        for number, kind in kinds.items():
+            after = model.step(state, kind)
+            if not isinstance(after, Illegal):
+                unmet.pop(number, None)
+                if (name := exact_key(after)) not in reached:
+                    reached.add(name)
                     waiting.append(after)
                     if len(reached) > FEW_STATES:
-                        return None
-    return legal
+                        return {}
+    return unmet

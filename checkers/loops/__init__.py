@@ -17,11 +17,10 @@ Loop = TypeVar("Loop", bound=Callable[..., Any])
 
 
 class Loops:
-    """The loops, and arrays for them. Any number of operations may be open at once."""
+    """The loops, and arrays for them."""
 
     compiled = False
     word_bytes = 36  # a list element and the integer that it refers to
-    most_open = 1 << 30
     search: Functions = MappingProxyType({"insert": transitions.insert, "all_texts": keyed.all_texts})
     register: Functions = MappingProxyType(vars(register_kernel))
 

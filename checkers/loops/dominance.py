@@ -5,6 +5,7 @@ other. Configurations that could cover each other share a bucket: a chain, which
 """
 
 from splitbrain.checkers.loops.search_arrays import Search
+from splitbrain.checkers.loops.vectors import mix
 
 
 def covered(s: Search, config: int) -> bool:
@@ -15,14 +16,21 @@ def covered(s: Search, config: int) -> bool:
         return False
     other = s.bucket_head[place]
     while other >= 0:
-        if s.state[other] == s.state[config]:
-            discharged, visible = s.discharged[other], s.visible[other]
-            unlike = (discharged ^ s.discharged[config]) | (visible ^ s.visible[config])
-            better = discharged & (now.observers | (now.hideable & ~visible))
-            if unlike & ~better == 0 and frugal(s, other, config):
-                return True
+        if s.state[other] == s.state[config] and ahead(s, other, config) and frugal(s, other, config):
+            return True
         other = s.next_in_bucket[other]
     return False
+
+
+def ahead(s: Search, first: int, second: int) -> bool:
+    """Return whether the configurations differ only in operations that the first has discharged at no cost."""
+    words = s.now.mask_words
+    for word in range(words):
+        discharged, visible = s.discharged[first * words + word], s.visible[first * words + word]
+        unlike = (discharged ^ s.discharged[second * words + word]) | (visible ^ s.visible[second * words + word])
+        if unlike & ~(discharged & (s.observers[word] | (s.hideable[word] & ~visible))):
+            return False
+    return True
 
 
 def frugal(s: Search, first: int, second: int) -> bool:
@@ -46,10 +54,10 @@ def chain(s: Search, config: int) -> None:
 def bucket(s: Search, config: int) -> int:
     """Return the bucket of the configurations with this state and the same updates that cannot be hidden."""
     now = s.now
-    strict = s.discharged[config] & ~(now.observers | now.hideable)
-    mixed = (strict ^ strict >> 20 ^ strict >> 40) & 0xFFFFF
-    number: int = (s.state[config] * 40503 ^ mixed * 26544357) & 2 * now.capacity - 1
-    return number
+    mixed = mix(s.state[config])
+    for word in range(now.mask_words):
+        mixed = mix(mixed ^ s.discharged[config * now.mask_words + word] & ~(s.observers[word] | s.hideable[word]))
+    return mix(mixed) & 2 * now.capacity - 1
 
 
 def narrow(s: Search) -> None:

@@ -23,28 +23,32 @@ linearization, but an empty set proves nothing.
 """
 
 from splitbrain.checkers.loops.dominance import chain, covered, narrow
-from splitbrain.checkers.loops.search_arrays import Search
+from splitbrain.checkers.loops.programs import ILLEGAL_STATE, UNKNOWN_STATE
+from splitbrain.checkers.loops.search_arrays import SLOT_BITS, Search
 from splitbrain.checkers.loops.text_trie import UNSEEN_NODE
-from splitbrain.checkers.loops.transitions import ILLEGAL_STATE, OBSERVER, OVERWRITE, UNKNOWN_STATE, after
+from splitbrain.checkers.loops.transitions import OBSERVER, OVERWRITE, after
 
 LIVE = -1  # the crash class of an operation that returns
+ALL_SLOTS = (1 << SLOT_BITS) - 1
+SLOTS_OF_A_STEP = 1024  # an event counts as a step for so many slots, which it has to look at
 TOO_MANY = 64  # times the width: configurations at one return after which a narrow pass stops looking
 ENOUGH = 4  # times the width: survivors after which it stops
 
-# results of `advance`; the last two only of `run`
-FINISHED, REFUTED, WANTED, FULL, PAUSED, CRAMPED, CROWDED = 0, 1, 2, 3, 4, 5, 6
+# results of `advance`; the last only of `run`
+FINISHED, REFUTED, WANTED, FULL, PAUSED, CRAMPED = range(6)
 
 
 def start(s: Search) -> None:
     """Begin a pass with one configuration, before the first event."""
     now = s.now
     now.event = now.returning = now.cut = now.widest = now.worklist_size = 0
-    now.open = now.observers = now.overwrites = now.hideable = 0
+    for word in range(now.mask_words):
+        s.open[word] = s.observers[word] = s.overwrites[word] = s.hideable[word] = 0
+        s.discharged[word] = s.visible[word] = 0
     for crash_class in range(now.class_count):
         s.available[crash_class] = s.used[crash_class] = 0
     s.state[0], s.parent[0] = now.initial, -1
-    s.discharged[0] = s.visible[0] = s.unobserved[0] = 0
-    s.frontier[0] = 0
+    s.frontier[0] = s.unobserved[0] = 0
     now.frontier_size = now.configuration_count = 1
     now.pass_begun = 1
 
@@ -64,6 +68,9 @@ def advance(s: Search) -> int:
         if status != FINISHED:
             return status
         now.event += 1
+        now.steps += now.most_open // SLOTS_OF_A_STEP
+        if now.steps > now.step_limit:
+            return PAUSED
     return FINISHED
 
 
@@ -76,49 +83,52 @@ def call(s: Search, operation: int) -> int:
             state = s.state[s.frontier[place]]
             if after(s, kind, state) == UNKNOWN_STATE:
                 return want(s, kind, state)
-    slot = occupy(s, now.open, operation)
-    bit = 1 << slot
-    now.open |= bit
+    slot = occupy(s, operation)
+    word, bit = slot // SLOT_BITS, 1 << slot % SLOT_BITS
     if flag == OBSERVER:
-        now.observers |= bit
+        s.observers[word] |= bit
         for place in range(now.frontier_size):
             config = s.frontier[place]
             if after(s, kind, s.state[config]) == s.state[config]:
-                s.discharged[config] |= bit
+                s.discharged[config * now.mask_words + word] |= bit
         return FINISHED
     if flag == OVERWRITE:
-        now.overwrites |= bit
-        now.hideable |= bit
+        s.overwrites[word] |= bit
+        s.hideable[word] |= bit
     elif now.texts:
-        now.hideable |= bit
+        s.hideable[word] |= bit
         for place in range(now.frontier_size):
             config = s.frontier[place]
             if s.state[config] == UNSEEN_NODE:
-                s.discharged[config] |= bit
+                s.discharged[config * now.mask_words + word] |= bit
     order_twins(s, slot)
     return FINISHED
 
 
-def occupy(s: Search, taken: int, operation: int) -> int:
+def occupy(s: Search, operation: int) -> int:
     """Give the operation the first free slot, and return it."""
-    slot = 0
-    while taken >> slot & 1:
-        slot += 1
-    s.slot_kind[slot] = s.kind[operation]
-    s.slot_operation[slot] = operation
-    s.slot_twins[slot] = 0
+    word = shift = 0
+    while s.open[word] == ALL_SLOTS:
+        word += 1
+    while s.open[word] >> shift & 1:
+        shift += 1
+    s.open[word] |= 1 << shift
+    slot = s.slot[operation] = word * SLOT_BITS + shift
+    s.slot_kind[slot], s.slot_operation[slot] = s.kind[operation], operation
     return slot
 
 
 def order_twins(s: Search, slot: int) -> None:
     """Note which open operations of the same kind must return before the new one, and the reverse."""
-    deadline = s.deadline[s.slot_operation[slot]]
+    words, deadline = s.now.mask_words, s.deadline[s.slot_operation[slot]]
+    for word in range(words):
+        s.slot_twins[slot * words + word] = 0
     for other in range(s.now.most_open):
-        if s.now.open >> other & 1 and other != slot and s.slot_kind[other] == s.slot_kind[slot]:
+        if s.slot_kind[other] == s.slot_kind[slot] and s.open[other // SLOT_BITS] >> other % SLOT_BITS & 1:
             if s.deadline[s.slot_operation[other]] < deadline:
-                s.slot_twins[slot] |= 1 << other
-            else:
-                s.slot_twins[other] |= 1 << slot
+                s.slot_twins[slot * words + other // SLOT_BITS] |= 1 << other % SLOT_BITS
+            elif other != slot:
+                s.slot_twins[other * words + slot // SLOT_BITS] |= 1 << slot % SLOT_BITS
 
 
 def complete(s: Search, operation: int) -> int:
@@ -152,11 +162,8 @@ def complete(s: Search, operation: int) -> int:
 def begin_return(s: Search, operation: int) -> None:
     """Divide the frontier into configurations that survive and those to expand. Some are both."""
     now = s.now
-    slot = 0
-    while now.open >> slot & 1 == 0 or s.slot_operation[slot] != operation:
-        slot += 1
-    bit = 1 << slot
-    now.returning, now.footprint = bit, s.footprint[s.kind[operation]]
+    word, bit = s.slot[operation] // SLOT_BITS, 1 << s.slot[operation] % SLOT_BITS
+    now.returning_word, now.returning, now.footprint = word, bit, s.footprint[s.kind[operation]]
     now.generation += 1
     now.expanded = now.worklist_size = now.survivor_count = 0
     now.sparing = 1 if now.width and now.class_count else 0
@@ -164,11 +171,11 @@ def begin_return(s: Search, operation: int) -> None:
     for place in range(now.frontier_size):
         config = s.frontier[place]
         chain(s, config)
-        discharged = s.discharged[config] & bit
+        discharged = s.discharged[config * now.mask_words + word] & bit
         if discharged:
             s.survivors[now.survivor_count] = config
             now.survivor_count += 1
-        if discharged == 0 or now.hideable & ~s.visible[config] & bit:
+        if discharged == 0 or s.hideable[word] & ~s.visible[config * now.mask_words + word] & bit:
             s.worklist[now.worklist_size] = config
             now.worklist_size += 1
 
@@ -176,21 +183,20 @@ def begin_return(s: Search, operation: int) -> None:
 def expand(s: Search, config: int) -> int:
     """Take every open or crashed operation that can take place next in a configuration."""
     now = s.now
-    discharged, visible, unobserved = s.discharged[config], s.visible[config], s.unobserved[config]
-    usable = now.open & ~now.observers & ~visible & ~(discharged & ~now.hideable)
-    if unobserved:
-        usable &= ~now.overwrites
-    slot = 0
-    while usable >> slot:
-        kind = s.slot_kind[slot]
-        if usable >> slot & 1 and s.footprint[kind] == now.footprint:
-            bit = 1 << slot
-            alike = ~discharged if discharged & bit == 0 else discharged & ~visible
-            if s.slot_twins[slot] & alike == 0:
-                status = take(s, config, kind, slot)
+    row, unobserved = config * now.mask_words, s.unobserved[config]
+    for word in range(now.mask_words):
+        usable = s.open[word] & ~s.observers[word] & ~s.visible[row + word]
+        usable &= ~s.discharged[row + word] | s.hideable[word]
+        if unobserved:
+            usable &= ~s.overwrites[word]
+        slot = word * SLOT_BITS
+        while usable:
+            if usable & 1 and s.footprint[s.slot_kind[slot]] == now.footprint and is_first_twin(s, row, slot):
+                status = take(s, config, s.slot_kind[slot], slot)
                 if status != FINISHED:
                     return status
-        slot += 1
+            usable >>= 1
+            slot += 1
     if now.sparing:
         return FINISHED
     for crash_class in range(now.class_count):
@@ -204,6 +210,16 @@ def expand(s: Search, config: int) -> int:
     return FINISHED
 
 
+def is_first_twin(s: Search, row: int, slot: int) -> bool:
+    """Return whether no operation of the same kind and standing returns earlier. `row` is where the masks begin."""
+    words, hidden = s.now.mask_words, s.discharged[row + slot // SLOT_BITS] >> slot % SLOT_BITS & 1
+    for word in range(words):
+        alike = s.discharged[row + word] & ~s.visible[row + word] if hidden else ~s.discharged[row + word]
+        if s.slot_twins[slot * words + word] & alike:
+            return False
+    return True
+
+
 def take(s: Search, config: int, kind: int, slot: int) -> int:
     """Add the configuration after an operation: the open one in that slot, or one of crashed class ~slot."""
     now = s.now
@@ -214,37 +230,35 @@ def take(s: Search, config: int, kind: int, slot: int) -> int:
         return want(s, kind, before)
     if state == ILLEGAL_STATE:
         return FINISHED
-    bit = 1 << slot if slot >= 0 else 0
-    overwrites = s.flags[kind] == OVERWRITE
-    discharged = s.discharged[config] | bit
-    if overwrites:
-        discharged |= now.overwrites
-    if now.texts and state == UNSEEN_NODE:
-        discharged |= now.hideable & ~now.overwrites
-    agreeing = agree(s, state, now.observers & ~discharged)
-    if agreeing < 0:
-        return WANTED
-    discharged |= agreeing
-    observed = discharged & ~(s.discharged[config] | bit)
-    if slot < 0 and observed == 0 and state == before:
-        return FINISHED
     if now.configuration_count == now.capacity:
         return FULL
-    child = write(s, config, slot, state, discharged)
-    s.visible[child] = s.visible[config] | (bit & now.hideable)
+    child, overwrites, observed = write(s, config, slot, state), s.flags[kind] == OVERWRITE, 0
+    for word in range(now.mask_words):
+        bit = 1 << slot % SLOT_BITS if slot // SLOT_BITS == word else 0
+        discharged = s.discharged[config * now.mask_words + word] | bit
+        more = agree(s, state, word, s.observers[word] & ~discharged)
+        if more < 0:
+            return WANTED
+        if overwrites:
+            more |= s.overwrites[word]
+        if now.texts and state == UNSEEN_NODE:
+            more |= s.hideable[word] & ~s.overwrites[word]
+        observed |= more & ~discharged
+        s.discharged[child * now.mask_words + word] = discharged | more
+        s.visible[child * now.mask_words + word] = s.visible[config * now.mask_words + word] | bit & s.hideable[word]
     s.unobserved[child] = 1 if observed == 0 and (slot < 0 or overwrites) else 0
-    if covered(s, child):
+    if (slot < 0 and observed == 0 and state == before) or covered(s, child):
         return FINISHED
     now.configuration_count += 1
     chain(s, child)
-    enlist(s, config, child, bit)
+    enlist(s, config, child)
     return FINISHED
 
 
-def write(s: Search, config: int, slot: int, state: int, discharged: int) -> int:
-    """Store the configuration that follows another by an operation, and return it. It is not counted yet."""
+def write(s: Search, config: int, slot: int, state: int) -> int:
+    """Store the configuration that follows another by an operation, but for its masks. It is not counted yet."""
     classes, child = s.now.class_count, s.now.configuration_count
-    s.state[child], s.discharged[child] = state, discharged
+    s.state[child] = state
     s.parent[child], s.moment[child] = config, s.now.event
     s.via[child] = s.slot_operation[slot] if slot >= 0 else slot
     for crash_class in range(classes):
@@ -254,30 +268,33 @@ def write(s: Search, config: int, slot: int, state: int, discharged: int) -> int
     return child
 
 
-def agree(s: Search, state: int, observers: int) -> int:
-    """Return which of the observers are legal in the state, or -1 if the table does not know."""
-    found = slot = 0
-    while observers >> slot:
-        if observers >> slot & 1:
-            reached = after(s, s.slot_kind[slot], state)
+def agree(s: Search, state: int, word: int, observers: int) -> int:
+    """Return which observers in that word of a mask are legal in the state, or -1 if the table does not know."""
+    found = shift = 0
+    while observers >> shift:
+        if observers >> shift & 1:
+            kind = s.slot_kind[word * SLOT_BITS + shift]
+            reached = after(s, kind, state)
             if reached == UNKNOWN_STATE:
-                want(s, s.slot_kind[slot], state)
+                want(s, kind, state)
                 return -1
             if reached == state:
-                found |= 1 << slot
-        slot += 1
+                found |= 1 << shift
+        shift += 1
     return found
 
 
-def enlist(s: Search, config: int, child: int, bit: int) -> None:
+def enlist(s: Search, config: int, child: int) -> None:
     """File a new configuration as a survivor, for expansion, or both."""
     now = s.now
-    target = now.returning
-    if s.discharged[config] & target:  # its parent survived, so only a visible occurrence is new
-        stays, goes_on = bit == target, bit != target
+    word, target = now.returning_word, now.returning
+    visible = s.visible[child * now.mask_words + word]
+    if s.discharged[config * now.mask_words + word] & target:  # its parent survived: only a visible occurrence is new
+        stays = visible & target != 0
+        goes_on = not stays
     else:
-        stays = s.discharged[child] & target != 0
-        goes_on = not stays or (now.hideable & ~s.visible[child]) & target != 0
+        stays = s.discharged[child * now.mask_words + word] & target != 0
+        goes_on = not stays or s.hideable[word] & ~visible & target != 0
     if stays:
         s.survivors[now.survivor_count] = child
         now.survivor_count += 1
@@ -291,8 +308,8 @@ def settle(s: Search) -> None:
     now = s.now
     for place in range(now.survivor_count):
         config = s.survivors[place]
-        s.discharged[config] &= ~now.returning
-        s.visible[config] &= ~now.returning
+        s.discharged[config * now.mask_words + now.returning_word] &= ~now.returning
+        s.visible[config * now.mask_words + now.returning_word] &= ~now.returning
         s.unobserved[config] = 0
     count = now.survivor_count
     for _ in range(2):  # each time in reverse, so that both earlier and later ones can cover
@@ -316,13 +333,13 @@ def settle(s: Search) -> None:
 def end_return(s: Search) -> None:
     """Free the slot of the operation that returned."""
     now = s.now
-    others = ~now.returning
-    now.open &= others
-    now.observers &= others
-    now.overwrites &= others
-    now.hideable &= others
+    word, others = now.returning_word, ~now.returning
+    s.open[word] &= others
+    s.observers[word] &= others
+    s.overwrites[word] &= others
+    s.hideable[word] &= others
     for slot in range(now.most_open):
-        s.slot_twins[slot] &= others
+        s.slot_twins[slot * now.mask_words + word] &= others
     now.returning = 0
 
 

@@ -5,8 +5,8 @@ interpreted or compiled, like the kernel.
 """
 
 from splitbrain.checkers.history.texts import RESULT, RESULT_END, ROW, SHAPE, VALUE, VALUE_END
-from splitbrain.checkers.loops.kernel import CRAMPED, CROWDED, FINISHED, LIVE, advance, start
-from splitbrain.checkers.loops.search_arrays import Integers, Search
+from splitbrain.checkers.loops.kernel import CRAMPED, FINISHED, FULL, LIVE, advance, start
+from splitbrain.checkers.loops.search_arrays import SLOT_BITS, Integers, Search
 from splitbrain.checkers.loops.text_trie import ROOT, clear, has_room, plant, walk
 from splitbrain.checkers.loops.transitions import IRRELEVANT, OBSERVER, OVERWRITE
 from splitbrain.checkers.loops.witness import linearize
@@ -107,8 +107,8 @@ def begin_key(s: Search) -> int:
             return CRAMPED
         now.initial = walk(s, ROOT, now.initial_text, now.initial_text_end)
     prepare(s)
-    if now.most_open > now.open_limit:
-        return CROWDED
+    if now.most_open > now.slots:
+        return FULL
     now.width, now.pass_limit = 0, now.steps + (BRIEF_TEXTS if now.texts else BRIEF) * now.event_count
     now.key_begun, now.pass_begun = 1, 0
     return FINISHED
@@ -164,3 +164,4 @@ def prepare(s: Search) -> None:
     for crash_class in range(classes):
         s.class_of_kind[s.class_kind[crash_class]] = LIVE
     now.event_count, now.class_count, now.most_open = count, classes, most
+    now.mask_words = (most + SLOT_BITS - 1) // SLOT_BITS

@@ -26,10 +26,12 @@ from splitbrain.checkers.loops import (
     flat,
     kernel,
     keyed,
+    programs,
     register_kernel,
     search_arrays,
     text_trie,
     transitions,
+    vectors,
     witness,
 )
 from splitbrain.checkers.loops.flat import registers_in
@@ -49,7 +51,7 @@ from splitbrain.checkers.loops.search_arrays import (
 if TYPE_CHECKING:
     Words = array[int]
 
-SEARCH = (search_arrays, text_trie, transitions, dominance, kernel, witness, keyed, flat)
+SEARCH = (search_arrays, vectors, programs, text_trie, transitions, dominance, kernel, witness, keyed, flat)
 CALLED = {"fill_in", "run_in", "insert", "all_texts"}  # from Python
 
 Jit = Callable[[Any], Any]
@@ -69,18 +71,19 @@ def _compile(modules: tuple[ModuleType, ...], jit: Callable[[str], Jit]) -> Func
     return names
 
 
-def _cached(function: Callable[..., Any]) -> object:
+def _cached(function: Callable[..., Any], **options: bool) -> object:
     """Return the compiled function. Its machine code is kept on disk if numba finds a directory that it can write."""
+    njit: Callable[..., Jit] = numba.njit
     try:
-        return numba.njit(cache=True)(function)
+        return njit(cache=True, **options)(function)
     except RuntimeError:  # installed by root, say, and run by a user without a home
-        return numba.njit(function)
+        return njit(**options)(function)
 
 
 def _jit_search(name: str) -> Jit:
     """Return how to compile a function of the search."""
     njit: Callable[..., Jit] = numba.njit
-    return _cached if name in CALLED else njit(forceinline=True, no_cpython_wrapper=True)
+    return _cached if name in CALLED else njit(forceinline=name != "execute", no_cpython_wrapper=True)
 
 
 @cache
@@ -101,7 +104,6 @@ class Compiled(Loops):
 
     compiled = True
     word_bytes = 8
-    most_open = 62  # operations are bits of a 64-bit word
     search = _compile(SEARCH, _jit_search)
     register = _compile((register_kernel,), lambda _: _cached)
 
@@ -193,4 +195,4 @@ class FlatMemory(Memory):
         registers = self._flat[:REGISTERS]
         self._make(sizes)
         self._flat[:REGISTERS] = registers
-        self.now.capacity = sizes.capacity
+        self.now.slots, self.now.capacity = sizes.slots, sizes.capacity

@@ -53,7 +53,7 @@ class Memory:
 
     def _allocate(self, sizes: Sizes) -> None:
         """Create arrays of these sizes, and keep all other registers."""
-        self.now.capacity, self.words = sizes.capacity, words(sizes)
+        self.now.slots, self.now.capacity, self.words = sizes.slots, sizes.capacity, words(sizes)
         s = self._search
         self._search = Search(s.now, s.table, s.trie, s.rows, s.shape_flags, s.blob, *_lists(sizes))
 

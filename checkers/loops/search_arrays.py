@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 Integers = Any  # a list of integers, or a numpy array of machine words
 
 CONFIGURATION_WORDS = 8  # of one configuration, beside one for each class of crashed operations
+SLOT_BITS = 62  # slots in each word of a mask
 TRIE_WORDS = 4  # of one node
 CELL_WORDS = 2  # of one cell of the table: what it is of, and the next state
 
@@ -29,7 +30,7 @@ class Sizes(NamedTuple):
 
 @dataclass(slots=True, init=False, repr=False, eq=False)
 class Registers:
-    """The scalars of a search, initially zero. Masks have a bit for each slot of an open operation."""
+    """The scalars of a search, initially zero."""
 
     # sizes, as in `Sizes`
     kinds: int
@@ -40,7 +41,7 @@ class Registers:
     slots: int
     capacity: int
     # constants
-    open_limit: int  # most operations that may be open at once
+    vectors: int  # whether states are vectors, which programs compute
     texts: int  # whether states are nodes of the trie
     initial_text: int  # where it begins in the blob
     initial_text_end: int
@@ -55,6 +56,7 @@ class Registers:
     event_count: int  # relevant ones
     class_count: int  # of crashed operations
     most_open: int
+    mask_words: int
     # the current pass
     pass_begun: int
     event: int  # the next one
@@ -63,13 +65,10 @@ class Registers:
     widest: int  # most configurations that were kept
     frontier_size: int
     configuration_count: int
-    open: int  # mask of all open operations
-    observers: int  # mask of read-only operations
-    overwrites: int  # mask
-    hideable: int  # mask of operations that may take place unseen
     generation: int  # of the buckets, which are empty if theirs is older
     # the current return
-    returning: int  # mask of the operation that returns; 0 between returns
+    returning: int  # the bit of the operation that returns; 0 between returns
+    returning_word: int
     footprint: int  # see `Hints.footprint`
     first_new: int  # the first configuration made for it
     expanded: int  # how many of the worklist were expanded
@@ -109,9 +108,9 @@ class Search:
 
     now: Registers
     # of the model
-    table: Integers  # (kind and state, next state, ...), a hash; empty if states are texts
+    table: Integers  # (kind and state, next state, ...), a hash; or the pool of vectors; empty if states are texts
     trie: Trie
-    rows: Integers  # the texts of each kind, as in `checkers.history.texts`
+    rows: Integers  # the texts of each kind, as in `checkers.history.texts`; or the code of the programs
     shape_flags: Integers  # flags of kinds, by the shape in their row
     blob: Integers  # the bytes of all texts
     # of each kind of operation
@@ -123,6 +122,7 @@ class Search:
     kind: Integers
     deadline: Integers  # event at which it returns, or -1
     crash_class: Integers  # LIVE if it returns
+    slot: Integers  # while it is open
     effective: Integers  # whether it takes place visibly in the witness
     order: Integers  # the witness of each key, starting at its first operation
     next_alike: Integers  # the next crashed operation of its class, or -1
@@ -142,6 +142,11 @@ class Search:
     slot_kind: Integers
     slot_operation: Integers
     slot_twins: Integers  # mask of those of its kind that return before it
+    # masks, each of `mask_words` words with a bit for each slot
+    open: Integers
+    observers: Integers  # read-only operations
+    overwrites: Integers
+    hideable: Integers  # operations that may take place unseen
     # sets of configurations
     frontier: Integers  # all that the history so far allows
     worklist: Integers  # those to expand at the current return
@@ -151,13 +156,13 @@ class Search:
     bucket_generation: Integers
     # of each configuration
     state: Integers
-    discharged: Integers  # mask of open operations that took place, or need not any more
-    visible: Integers  # mask of those that took place visibly
     parent: Integers  # -1 for the first
     via: Integers  # the operation that led here, or ~n for crashed class n
     moment: Integers  # event at which that took place
     unobserved: Integers  # whether nothing observed the last update, which makes overwriting it pointless
     next_in_bucket: Integers  # or -1
+    discharged: Integers  # mask of open operations that took place, or need not any more
+    visible: Integers  # mask of those that took place visibly
     used: Integers  # crashed operations used of each class, in rows
 
     def __init__(self, *values: Any) -> None:  # noqa: ANN401  (the fields in their order)
@@ -168,14 +173,17 @@ class Search:
 SEARCH_NAMES = tuple(field.name for field in fields(Search))
 GROUPS = (  # of arrays that a search writes, those of one length together
     ("flags", "footprint", "class_of_kind", "text"),
-    ("kind", "deadline", "crash_class", "effective", "order", "next_alike"),
+    ("kind", "deadline", "crash_class", "slot", "effective", "order", "next_alike"),
     ("all_events", "events"),
     ("first_operation", "first_event", "ordered"),
     ("class_kind", "available", "first_alike", "last_alike"),
-    ("slot_kind", "slot_operation", "slot_twins"),
+    ("slot_kind", "slot_operation"),
+    ("slot_twins",),
+    ("open", "observers", "overwrites", "hideable"),
     ("frontier", "worklist", "survivors"),
     ("bucket_head", "bucket_generation"),
-    ("state", "discharged", "visible", "parent", "via", "moment", "unobserved", "next_in_bucket"),
+    ("state", "parent", "via", "moment", "unobserved", "next_in_bucket"),
+    ("discharged", "visible"),
     ("used",),
 )
 ROWS = tuple(map(len, GROUPS))
@@ -186,7 +194,11 @@ def lengths(sizes: Sizes) -> tuple[int, ...]:
     """Return the length of the arrays in each group."""
     kinds, operations, events, keys, classes, slots, capacity = sizes
     sets = buckets = configurations = capacity
-    return kinds, operations, events, keys + 2, classes, slots, sets, 2 * buckets, configurations, capacity * classes
+    mask = (slots + SLOT_BITS - 1) // SLOT_BITS
+    return (
+        kinds, operations, events, keys + 2, classes, slots, slots * mask, mask,
+        sets, 2 * buckets, configurations, capacity * mask, capacity * classes,
+    )  # fmt: skip
 
 
 def words(sizes: Sizes) -> int:

@@ -1,21 +1,22 @@
-"""What an operation does to a state: a lookup in a table that is filled on demand, or in a trie of texts.
+"""What an operation does to a state: a program, or a lookup in a trie of texts or in a table filled on demand.
 
 On integers, interpreted or compiled, like the kernel. The table is a hash with open addressing in one array (key,
 value, ...).
 """
 
 from splitbrain.checkers.history.texts import ROW, VALUE, VALUE_END
+from splitbrain.checkers.loops.programs import ILLEGAL_STATE, UNKNOWN_STATE, execute
 from splitbrain.checkers.loops.search_arrays import Integers, Search
 from splitbrain.checkers.loops.text_trie import UNSEEN_NODE, walk
 
-UNKNOWN_STATE, ILLEGAL_STATE, EMPTY, STATE_BITS = -2, -1, -1, 31
+EMPTY, STATE_BITS = -1, 31
 OBSERVER, OVERWRITE, IRRELEVANT = 1, 2, 4  # flags of kinds
 
 
 def after(s: Search, kind: int, state: int) -> int:
-    """Return the state after an operation of that kind, ILLEGAL_STATE, or UNKNOWN_STATE if the table
-    does not have it.
-    """
+    """Return the state after an operation of that kind, ILLEGAL_STATE, or UNKNOWN_STATE if the caller has to help."""
+    if s.now.vectors:
+        return execute(s.rows, s.table, kind, state)
     if s.now.texts:
         return text_after(s, kind, state)
     table = s.table

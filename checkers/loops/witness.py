@@ -2,10 +2,10 @@
 
 The path from the first configuration to the survivor is followed along the events once more. The configurations say
 what took place visibly, and when. Overwrites that nobody saw and reads that agreed were only discharged, and are given
-their places here.
+their places here. Until then they wait in the first `unplaced` elements of `slot_operation`.
 """
 
-from splitbrain.checkers.loops.kernel import LIVE, occupy
+from splitbrain.checkers.loops.kernel import LIVE
 from splitbrain.checkers.loops.search_arrays import Search
 from splitbrain.checkers.loops.text_trie import UNSEEN_NODE
 from splitbrain.checkers.loops.transitions import OBSERVER, OVERWRITE, after
@@ -30,17 +30,14 @@ def linearize(s: Search) -> None:
                 end, unplaced = place_hidden(s, end, unplaced)
             order[end] = operation
             end += 1
-            unplaced &= ~slot_bit(s, unplaced, operation)
             state = after(s, s.kind[operation], state)
             end, unplaced = place_idle(s, end, unplaced, state)
         code = s.events[moment]
-        if code < 0:
-            unplaced &= ~slot_bit(s, unplaced, ~code)
-        elif s.crash_class[code] == LIVE:
-            unplaced |= 1 << occupy(s, unplaced, code)
-            end, unplaced = place_idle(s, end, unplaced, state)
-        else:
+        if code >= 0 and s.crash_class[code] != LIVE:
             enqueue(s, code)
+        elif code >= 0 and not s.effective[code]:
+            s.slot_operation[unplaced] = code
+            end, unplaced = place_idle(s, end, unplaced + 1, state)
     s.ordered[now.key] = end - begin
 
 
@@ -80,39 +77,29 @@ def dequeue(s: Search, crash_class: int) -> int:
 
 def place_hidden(s: Search, end: int, unplaced: int) -> tuple[int, int]:
     """Place the open overwrites that nobody sees, just before one that hides them."""
-    slot = 0
-    while unplaced >> slot:
-        operation = s.slot_operation[slot]
-        hidden = s.flags[s.kind[operation]] == OVERWRITE and s.effective[operation] == 0
-        if unplaced >> slot & 1 and hidden:
+    left = 0
+    for place in range(unplaced):
+        operation = s.slot_operation[place]
+        if s.flags[s.kind[operation]] == OVERWRITE:
             s.order[end] = operation
             end += 1
-            unplaced &= ~(1 << slot)
-        slot += 1
-    return end, unplaced
+        else:
+            s.slot_operation[left] = operation
+            left += 1
+    return end, left
 
 
 def place_idle(s: Search, end: int, unplaced: int, state: int) -> tuple[int, int]:
     """Place the open reads that agree with the state, and appends where the text is unseen."""
-    slot = 0
-    while unplaced >> slot:
-        operation = s.slot_operation[slot]
+    left = 0
+    for place in range(unplaced):
+        operation = s.slot_operation[place]
         kind = s.kind[operation]
-        hidden = s.now.texts and state == UNSEEN_NODE and s.effective[operation] == 0
-        idle = s.flags[kind] == OBSERVER or (s.flags[kind] != OVERWRITE and hidden)
-        if unplaced >> slot & 1 and idle and after(s, kind, state) == state:
+        idle = s.flags[kind] == OBSERVER or (s.flags[kind] != OVERWRITE and s.now.texts and state == UNSEEN_NODE)
+        if idle and after(s, kind, state) == state:
             s.order[end] = operation
             end += 1
-            unplaced &= ~(1 << slot)
-        slot += 1
-    return end, unplaced
-
-
-def slot_bit(s: Search, taken: int, operation: int) -> int:
-    """Return the bit of the operation's slot, or 0 if it has none of those taken."""
-    slot = 0
-    while taken >> slot:
-        if taken >> slot & 1 and s.slot_operation[slot] == operation:
-            return 1 << slot
-        slot += 1
-    return 0
+        else:
+            s.slot_operation[left] = operation
+            left += 1
+    return end, left

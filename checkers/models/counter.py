@@ -124,7 +124,7 @@ def by_totals(initial: int) -> Callable[[Sequence[Operation]], list[Operation] |
 
     def likely_order(operations: Sequence[Operation]) -> list[Operation] | None:
         adds = sorted((one for one in operations if one.f == "add"), key=_called, reverse=True)
-        if any(type(one.value) is not int or one.value < 0 or _reports(one) for one in adds):
+        if any(type(one.value) is not int or one.value < 0 or reports_total(one) for one in adds):
             return None
         reads = [one for one in operations if one.f == "read" and one.returned]
         if any(type(one.result) is not int for one in reads):
@@ -161,8 +161,3 @@ def _is_due(called: Sequence[tuple[int, int, Operation]], read: Operation) -> bo
 
 def _called(operation: Operation) -> int:
     return operation.call_rank
-
-
-def _reports(add: Operation) -> bool:
-    """Return whether an addition reported the new total."""
-    return add.status == "ok" and add.result is not None and not add.echoed

@@ -1,16 +1,21 @@
 """The search engine: the frontier search of `checkers.engines.search.frontier`, set up for a history and its budget."""
 
+from typing import TYPE_CHECKING
+
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.engines.search.depth_first import DepthFirst
 from splitbrain.checkers.engines.search.frontier import Frontier, Refute
 from splitbrain.checkers.engines.search.layout import BYTES_OF_A_KIND, NoRoomError, require_room
 from splitbrain.checkers.engines.search.shared_graphs import graph_for
 from splitbrain.checkers.engines.search.text_states import TextStates
+from splitbrain.checkers.engines.search.vector_states import VectorStates
 from splitbrain.checkers.history import History
 from splitbrain.checkers.loops import Loops
-from splitbrain.checkers.loops.compiled import interpreted, loops_for
+from splitbrain.checkers.loops.compiled import loops_for
 from splitbrain.checkers.models import Model
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.engines.search.depth_first import DepthFirst
 
 STEPS_INTERPRETED = 100_000  # about a second, after which loading the compiled loops pays off
 
@@ -37,7 +42,7 @@ def _searched(history: History, model: Model, meter: Meter, loops: Loops, refute
         meter.spend(0, error.size)
         progress = f"0 of {len(history.columns.events)} events, whose layout alone needs {error.size} bytes"
         return Decision(Answer.EXHAUSTED, "search", progress=progress)
-    return frontier.decide(meter) or _searched(history, model, meter, interpreted(), refute)
+    return frontier.decide(meter)
 
 
 def of_texts_by_key(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute) -> Frontier | None:
@@ -64,6 +69,12 @@ def _frontier(history: History, model: Model, meter: Meter, loops: Loops, refute
     """Return the search of a whole history. Raises NoRoomError."""
     columns, most_bytes = history.columns, meter.bytes_left
     require_room(BYTES_OF_A_KIND * len(columns.kinds), most_bytes)
-    graph = (TextStates.of(columns, model, loops) if model.appends else None) or graph_for(history, model, loops)
-    deep = lambda: DepthFirst(history, model)  # noqa: E731
+    vectors = VectorStates.of(columns, model, loops) if loops.compiled else None  # interpreted, a table is faster
+    graph = vectors or TextStates.of(columns, model, loops) or graph_for(history, model, loops)
+
+    def deep() -> "DepthFirst":
+        from splitbrain.checkers.engines.search.depth_first import DepthFirst
+
+        return DepthFirst(history, model, vectors)
+
     return Frontier(columns, graph, loops, deep=deep, refute=refute, most_bytes=most_bytes)

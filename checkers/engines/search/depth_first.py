@@ -1,142 +1,90 @@
-"""A depth-first search that runs in slices, so that it can alternate with the frontier search.
+"""A depth-first search (`loops.descent`) that runs in slices, so that it can alternate with the frontier search.
 
 It finds a linearization quickly where there are many but states rarely repeat, as in queues and stacks, for which the
-frontier would keep growing. The algorithm is that of `checkers.engines.reference`. A configuration is the number of
-returned operations linearized without a gap, a mask of those after the gap, the number of crashed operations used of
-each kind, and the state.
+frontier would keep growing. With the programs of a built-in model it runs compiled; otherwise it calls the step.
 """
-
-from collections.abc import Iterator, Sequence
-
-import msgspec
 
 from splitbrain.checkers.budget import Meter, size_of
 from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.engines.search.pool import Pool
+from splitbrain.checkers.engines.search.state_graph import flag
+from splitbrain.checkers.engines.search.vector_states import VectorStates
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.loops import descent as k
+from splitbrain.checkers.loops.compiled import interpreted
+from splitbrain.checkers.loops.programs import ILLEGAL_STATE
+from splitbrain.checkers.loops.vectors import FIRST
 from splitbrain.checkers.models import Illegal, Model, State
 
 NAME = "depth-first search"
-BYTES_OF_A_CONFIGURATION, BYTES_OF_A_FRAME = 400, 600
-MOST_BYTES = 1 << 28  # after which it gives up
-
-
-class _Frame(msgspec.Struct):
-    """A configuration on the path and what is left to try there: operation n, or one of crashed class ~n."""
-
-    low: int
-    done: int
-    used: tuple[int, ...]
-    state: State
-    untried: Iterator[int]
-    taken: int = -1
+BYTES_OF_A_STATE = 150  # on top of the state itself
+WORDS_OF_AN_OPERATION = 13
+MOST_BYTES = 1 << 29  # after which it gives up
+STEPS_AT_ONCE = 50_000
 
 
 class DepthFirst:
     """A search of one history that can be paused."""
 
-    def __init__(self, history: History, model: Model) -> None:
-        self.model = model
-        self.bytes, self.most_bytes = 0, MOST_BYTES
-        relevant = [model.is_relevant(kind) for kind in history.columns.kinds]
-        wanted = [place for place, kind in enumerate(history.columns.kind) if relevant[kind]]
-        operations = history.operations
-        self._places = [place for place in wanted if operations[place].returned]
-        self._live = [operations[place] for place in self._places]
-        self._reads = [model.is_read_only(one) for one in self._live]
-        classes: dict[int, list[int]] = {}
-        for place in wanted:
-            if not operations[place].returned:
-                classes.setdefault(history.columns.kind[place], []).append(place)
-        self._crashed_places = [*classes.values()]
-        self._crashed = [[operations[place] for place in places] for places in self._crashed_places]
-        self._merged = model.normalizer([operations[place] for place in wanted]) if model.normalizer else None
-        self._states: dict[object, int] = {exact_key(model.initial): 0}
-        first = self._frame(0, 0, (0,) * len(self._crashed), model.initial)
-        self._path = [first]
-        self._seen = {(0, 0, first.used, 0)}
-
-    @property
-    def gave_up(self) -> bool:
+    def __init__(self, history: History, model: Model, vectors: VectorStates | None = None) -> None:
+        columns, loops = history.columns, vectors.loops if vectors else interpreted()
+        self.model, self._kinds, self._vectors, self._loops = model, columns.kinds, vectors, loops
+        self._d = k.Descent(
+            loops.filled(k.REGISTERS, 0),
+            loops.view(columns.events),
+            vectors.flags if vectors else [flag(model, kind) for kind in columns.kinds],
+            loops.filled(len(columns.events) + 1, 0),
+            loops.filled(len(columns.events) + 1, 0),
+            loops.view(columns.kind),
+            **{name: loops.filled(len(history) + 1, 0) for name in k.Descent._fields[6:]},
+        )
+        loops.of(k).link(self._d, loops.filled(len(columns.kinds), -1))
+        self._d.state[0] = FIRST if vectors else 0
+        self._seen = Pool([0, self._d.state[0]], loops)
+        self._reached = Pool(vectors.encoding.initial if vectors else (), loops)
+        self._merged = model.normalizer([*filter(model.is_relevant, history)]) if model.normalizer else None
+        self._states: list[State] = [model.initial]
+        self._numbers: dict[object, int] = {exact_key(model.initial): 0}
+        self.bytes, self.most_bytes = WORDS_OF_AN_OPERATION * loops.word_bytes * len(history), MOST_BYTES
+        self.gave_up = False
         """Whether it ran out of memory."""
-        return self.bytes >= self.most_bytes
 
     def go(self, steps: int, meter: Meter) -> Decision | None:
         """Continue for that many steps. Return the decision, or None if there is none yet or the search gave up."""
-        end = meter.steps + steps
-        while self._path and not self.gave_up:
-            if self._path[-1].low == len(self._live):
-                return Decision(Answer.LINEARIZED, NAME, order=[*self._order()])
-            if meter.steps >= end or not meter.spend():
+        d, end = self._d, meter.steps + steps
+        while not d.now[k.ENDED]:
+            if meter.steps >= end or meter.exhausted or not self._make_room():
                 return None
-            self._step()
-        return None if self._path else Decision(Answer.REFUTED, NAME)
+            if self._vectors:
+                most = max(1, meter.at_most(min(STEPS_AT_ONCE, end - meter.steps)))
+                descend = self._loops.of(k).descend
+                meter.spend(descend(d, self._seen.words, self._vectors.rows, self._reached.words, most))
+            elif (operation := k.choose(d)) >= 0:
+                k.follow(d, self._seen.words, operation, self._after(d.kind[operation], d.state[d.now[k.DEPTH]]))
+                meter.spend()
+        name = "compiled search" if self._vectors else NAME
+        if d.now[k.ENDED] == k.FOUND:
+            return Decision(Answer.LINEARIZED, name, order=self._loops.words(d.taken[: d.now[k.DEPTH]]))
+        return Decision(Answer.REFUTED, name, blocked=~int(d.events[d.now[k.FURTHEST] - 1]) if self._vectors else -1)
 
-    def _step(self) -> None:
-        """Try the next operation in the newest configuration, or backtrack."""
-        path = self._path
-        frame = path[-1]
-        number = next(frame.untried, None)
-        if number is None:
-            path.pop()
-            self.bytes -= BYTES_OF_A_FRAME
-            return
-        state = self._after(frame.state, self._operation(frame, number))
+    def _make_room(self) -> bool:
+        full = [pool for pool in (self._seen, self._reached) if pool.is_full]
+        self.gave_up = self.bytes + sum(2 * pool.bytes for pool in full) > self.most_bytes
+        for pool in () if self.gave_up else full:
+            self.bytes += pool.bytes
+            pool.grow()
+        return not self.gave_up
+
+    def _after(self, kind: int, before: int) -> int:
+        """Return the number of the state that the model's step leads to."""
+        state = self.model.step(self._states[before], self._kinds[kind])
+        if self._merged is not None and not isinstance(state, Illegal):
+            state = self._merged(state)
         if isinstance(state, Illegal):
-            return
-        low, done, used = frame.low, frame.done, frame.used
-        if number < 0:
-            used = (*used[:~number], used[~number] + 1, *used[~number + 1 :])
-        else:
-            if self._reads[number]:
-                frame.untried = iter(())
-            done |= 1 << number - low
-            while done & 1:
-                low, done = low + 1, done >> 1
-        before = len(self._states)
-        known = self._states.setdefault(exact_key(state), len(self._states))
-        key = (low, done, used, known)
-        if key in self._seen:
-            return
-        if known == before:
-            self.bytes += size_of(state)
-        self._seen.add(key)
-        self.bytes += BYTES_OF_A_CONFIGURATION + BYTES_OF_A_FRAME + done.bit_length() // 8 + 8 * len(used)
-        frame.taken = number
-        path.append(self._frame(low, done, used, state))
-
-    def _after(self, before: State, operation: Operation) -> State | Illegal:
-        state = self.model.step(before, operation)
-        return state if self._merged is None or isinstance(state, Illegal) else self._merged(state)
-
-    def _operation(self, frame: _Frame, number: int) -> Operation:
-        return self._live[number] if number >= 0 else self._crashed[~number][frame.used[~number]]
-
-    def _frame(self, low: int, done: int, used: tuple[int, ...], state: State) -> _Frame:
-        """Return a configuration with the operations to try: reads first, crashed operations last."""
-        live, reads = self._live, self._reads
-        enabled: list[int] = []
-        observers: list[int] = []
-        earliest = 1 << 63  # return of those not linearized; what was called later cannot come next
-        for number in range(low, len(live)):
-            one = live[number]
-            if one.call_rank > earliest:
-                break
-            if not done >> number - low & 1:
-                (observers if reads[number] else enabled).append(number)
-                earliest = min(earliest, one.return_rank)
-        return _Frame(low, done, used, state, self._untried([*observers, *enabled], used, earliest))
-
-    def _untried(self, live: Sequence[int], used: tuple[int, ...], earliest: int) -> Iterator[int]:
-        yield from live
-        for number, count in enumerate(used):
-            alike = self._crashed[number]
-            if count < len(alike) and alike[count].call_rank < earliest:
-                yield ~number
-
-    def _order(self) -> Iterator[int]:
-        """Yield the places of the operations on the path."""
-        for frame in self._path[:-1]:
-            number = frame.taken
-            yield self._places[number] if number >= 0 else self._crashed_places[~number][frame.used[~number]]
+            return ILLEGAL_STATE
+        number = self._numbers.setdefault(exact_key(state), len(self._states))
+        if number == len(self._states):
+            self._states.append(state)
+            self.bytes += BYTES_OF_A_STATE + size_of(state)
+        return number

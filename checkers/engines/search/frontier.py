@@ -7,24 +7,28 @@ It fills the table cells that the kernel asks for, makes room, and reads the clo
 
 They alternate, each wider or longer than the last of its kind, since a history that one kind settles immediately may
 keep the other busy forever. If both take long, a depth-first search (`checkers.engines.search.depth_first`) takes turns
-as well.
+as well. Where it runs compiled it goes first, except on registers, whose few states suit the frontier.
 """
 
 from collections.abc import Callable
 from heapq import nsmallest
+from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter, size_of
 from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.engines.search.depth_first import MOST_BYTES, DepthFirst
-from splitbrain.checkers.engines.search.layout import Layout
+from splitbrain.checkers.engines.search.layout import Layout, States
 from splitbrain.checkers.engines.search.state_graph import StateGraph
 from splitbrain.checkers.engines.search.text_states import TextStates
+from splitbrain.checkers.engines.search.vector_states import VectorStates
 from splitbrain.checkers.engines.shortcuts import FEW_STATES, UNSATISFIABLE, first_unsatisfiable
 from splitbrain.checkers.history.columns import Columns
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops import kernel as k
 from splitbrain.checkers.loops.search_arrays import TRIE_WORDS
 from splitbrain.checkers.models import State
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.engines.search.depth_first import DepthFirst
 
 ALL = 0  # the width of a pass that keeps all configurations
 SHORT, UNLIMITED = 10, 1 << 32  # steps per event
@@ -33,9 +37,11 @@ LATER = 2  # the turn before which rules are tried, and in short histories unsat
 DEEP_FROM = 3  # the turn from which on the depth-first search gets a share:
 STEPS_PER_DEEP_STEP, CELLS_PER_DEEP_STEP = 20, 3  # one step for so many steps or new cells
 MANY_CELLS, DEEP_STEPS_PER_CELL = 10_000, 2  # with so many, states rarely repeat, and going deep is better
+HEAD_START, MOST_HEAD_START = 300, 3_000_000  # steps per event and in all; about what rules and parts would cost
+COMPILED_DEEP_STEPS = 4  # for each step of the frontier, which takes about that much longer
 DEEP_SLICE = 400  # steps at once
 DEEP_SHARE = 0.25  # of the bytes left
-ENDS = (k.FINISHED, k.REFUTED, k.CROWDED)  # a pass that ends so cannot be resumed
+ENDS = (k.FINISHED, k.REFUTED)  # a pass that ends so cannot be resumed
 STATES_SHOWN, FEW_SHOWN = 10_000, 5
 BYTES_OF_A_CELL = 300  # of the table
 BYTES_OF_A_STATE = 200  # on top of the state itself
@@ -53,11 +59,11 @@ class Frontier:
     def __init__(
         self,
         columns: Columns,
-        graph: StateGraph | TextStates,
+        graph: States,
         loops: Loops,
         *,
         by_key: bool = False,
-        deep: Callable[[], DepthFirst] | None = None,
+        deep: "Callable[[], DepthFirst] | None" = None,
         refute: Refute | None = None,
         most_bytes: int | None = None,
     ) -> None:
@@ -68,47 +74,53 @@ class Frontier:
         self._make_deep = deep
         self._deep: DepthFirst | None = None
         self._deep_steps = self._deep_bytes = self._cells = 0
+        self._goes_deep_first = isinstance(graph, VectorStates) and not graph.model.overwrites
         self.graph = graph
         self.loops = loops
         self.name = "compiled search" if loops.compiled else "search"
         self.keys = len(columns.keys) if by_key else 1
         self.layout = Layout(columns, graph, loops, self.keys, most_bytes)
-        self._answers: dict[int, Answer | None] = {}
-        self._stopped: dict[int, Decision | None] = {}
+        self._answers: dict[int, Answer] = {}
+        self._stopped: dict[int, Decision] = {}
         self._settled: Decision | None = None  # other than by a pass
 
-    def of_key(self, place: int, meter: Meter) -> Decision | None:
-        """Return the decision for the key at that place in order of size; None as for `answer`."""
+    def of_key(self, place: int, meter: Meter) -> Decision:
+        """Return the decision for the key at that place in order of size."""
         while place not in self._stopped and place >= self._key:
             if self._key in self._stopped:
                 self.layout.skip_key()
                 self._settled = None
             found = self.decide(meter)
-            if found is None or found is self._settled or found.answer is not Answer.LINEARIZED:
+            if found is self._settled or found.answer is not Answer.LINEARIZED:
                 self._stopped[self._key] = found
         return self._stopped[place] if place in self._stopped else self._linearized(place)
 
-    def decide(self, meter: Meter) -> Decision | None:
+    def decide(self, meter: Meter) -> Decision:
         """Return the decision that goes with `answer`."""
         answer = self.answer(meter)
-        if answer is None or self._settled is not None:
+        if self._settled is not None:
             return self._settled
         return self._linearized(self.keys - 1) if answer is Answer.LINEARIZED else self._stuck(answer)
 
-    def answer(self, meter: Meter) -> Answer | None:
-        """Continue from the current key. Return the answer for the first without a linearization, or for the last.
+    def answer(self, meter: Meter) -> Answer:
+        """Continue from the current key. Return the answer for the first without a linearization, or for the last."""
+        held = meter.bytes
+        answer = self._answer(meter)
+        meter.bytes = held  # what a search of one key needed does not count against the next
+        return answer
 
-        Returns None if more operations are open at once than a mask has bits.
-        """
+    def _answer(self, meter: Meter) -> Answer:
         key, turn, look = self._key, 0, 0 if len(self.columns.events) >= LONG else LATER
         if key in self._answers:
             return self._answers[key]
+        if self._goes_deep_first and self._went_deep(self._head_start(meter), meter):
+            return self._settle(key)
         while True:
             if (turn == look and self._never_legal()) or (turn in (LATER, DEEP_FROM) and self._by_shortcut(key, turn)):
                 return self._settle(key)
             if turn > 0:
                 self.layout.start(*PASSES[turn - 1])
-            status, within = self._go(meter, deep=turn >= DEEP_FROM)
+            status, within = self._go(meter, deep=self._goes_deep_first or turn >= DEEP_FROM)
             if self._settled is not None:
                 return self._settle(key)
             if status == k.FINISHED:
@@ -119,8 +131,6 @@ class Frontier:
                 self._answers[key] = Answer.EXHAUSTED
             elif status == k.REFUTED and not self.layout.now.cut:
                 self._answers[key] = Answer.REFUTED
-            elif status == k.CROWDED:
-                self._answers[key] = None
             if key in self._answers:
                 return self._answers[key]
             turn += 1
@@ -134,23 +144,32 @@ class Frontier:
         self._answers[key] = self._settled.answer
         return self._settled.answer
 
-    def _went_deep(self, meter: Meter) -> bool:
-        """Return whether the depth-first search decides the history, given the steps that it is due."""
-        due = self.layout.now.steps // STEPS_PER_DEEP_STEP + self._cells // CELLS_PER_DEEP_STEP
-        due += max(0, self._cells - MANY_CELLS) * DEEP_STEPS_PER_CELL - self._deep_steps
-        if self._make_deep is None or due < DEEP_SLICE:
+    def _head_start(self, meter: Meter) -> int:
+        events = len(self.columns.events)
+        return meter.at_most(2 * min(HEAD_START * events, MOST_HEAD_START + SHORT * events)) // 2
+
+    def _deep_turn(self) -> int:
+        """Return the steps that the depth-first search is due, or 0 while they are few."""
+        steps = self.layout.now.steps
+        earned = steps * COMPILED_DEEP_STEPS if self._goes_deep_first else steps // STEPS_PER_DEEP_STEP
+        earned += self._cells // CELLS_PER_DEEP_STEP + max(0, self._cells - MANY_CELLS) * DEEP_STEPS_PER_CELL
+        if earned - self._deep_steps < DEEP_SLICE:
+            return 0
+        due, self._deep_steps = earned - self._deep_steps, earned
+        return due
+
+    def _went_deep(self, due: int, meter: Meter) -> bool:
+        """Return whether the depth-first search decides the history within that many more steps."""
+        if self._make_deep is None or due <= 0:
             return False
-        self._deep_steps += due
         if self._deep is None:
             self._deep = self._make_deep()
             if meter.budget.bytes is not None:
-                self._deep.most_bytes = min(MOST_BYTES, int(DEEP_SHARE * (meter.budget.bytes - meter.bytes)))
+                self._deep.most_bytes = min(self._deep.most_bytes, int(DEEP_SHARE * (meter.budget.bytes - meter.bytes)))
         found = self._deep.go(due, meter)
         meter.bytes += self._deep.bytes - self._deep_bytes
-        self._deep_bytes = self._deep.bytes
-        if found is not None:
-            self._settled = found
-        elif self._deep.gave_up:
+        self._deep_bytes, self._settled = self._deep.bytes, found
+        if found is not None or self._deep.gave_up:
             meter.bytes -= self._deep_bytes
             self._make_deep = self._deep = None
         return found is not None
@@ -168,11 +187,10 @@ class Frontier:
         graph = self.graph
         if isinstance(graph, TextStates):
             return False
-        blocked = first_unsatisfiable(graph, self.columns.events, self.layout.kinds())
+        blocked = first_unsatisfiable(self.columns, graph.model)
         if blocked >= 0:
-            core = (blocked,) if graph.model.normalizer is None or graph.model.satisfiable else ()
             no = Answer.REFUTED
-            self._settled = Decision(no, self.name, core=core, sentence=UNSATISFIABLE, blocked=blocked)
+            self._settled = Decision(no, self.name, core=(blocked,), sentence=UNSATISFIABLE, blocked=blocked)
         return blocked >= 0
 
     def _go(self, meter: Meter, deep: bool) -> tuple[int, bool]:
@@ -193,7 +211,7 @@ class Frontier:
                 break
             if within:
                 within = self._help(status, meter)
-            if within and deep and self._went_deep(meter):
+            if within and deep and self._went_deep(self._deep_turn(), meter):
                 break
             if within and steps - first > STEPS_UNTIL_RULES and self._by_shortcut(self._key, LATER):
                 break
@@ -202,15 +220,13 @@ class Frontier:
 
     def _help(self, status: int, meter: Meter) -> bool:
         """Provide what the search stopped for. Return whether the budget lasts."""
+        if status == k.WANTED and isinstance(self.graph, VectorStates):
+            pool = self.graph.pool
+            return _grown(pool.grow, pool.bytes, 2 * pool.bytes, meter)
         if status == k.WANTED:
             return self._fill(self.layout.now.wanted_kind, self.layout.now.wanted_state, meter)
         if status == k.FULL:
-            old = self.layout.bytes
-            within = meter.spend(0, 2 * old)  # twice the size, while the old one still exists
-            if within:
-                self.layout.grow()
-            meter.bytes += self.layout.bytes - 3 * old if within else -2 * old
-            return within
+            return _grown(self.layout.grow, self.layout.bytes, self.layout.bytes_when_grown, meter)
         if status == k.CRAMPED:
             assert isinstance(self.graph, TextStates), "only a trie runs out of nodes"
             self.graph.grow()
@@ -250,3 +266,12 @@ class Frontier:
     def _linearized(self, place: int) -> Decision:
         """Return the decision that the key at that place is linearizable, with its witness."""
         return Decision(Answer.LINEARIZED, self.name, order=self.layout.order(place))
+
+
+def _grown(grow: Callable[[], None], old: int, new: int, meter: Meter) -> bool:
+    """Move from `old` bytes to `new` ones if the budget has room for both, and return whether it has."""
+    within = meter.spend(0, new)
+    if within:
+        grow()
+    meter.bytes -= old if within else new
+    return within

@@ -2,10 +2,13 @@
 
 from splitbrain.checkers.engines.search.state_graph import StateGraph
 from splitbrain.checkers.engines.search.text_states import TextStates
+from splitbrain.checkers.engines.search.vector_states import VectorStates
 from splitbrain.checkers.history.columns import Columns
 from splitbrain.checkers.loops import Loops
-from splitbrain.checkers.loops.search_arrays import CONFIGURATION_WORDS, Sizes, words
+from splitbrain.checkers.loops.search_arrays import CONFIGURATION_WORDS, SLOT_BITS, Sizes, words
+from splitbrain.checkers.loops.vectors import FIRST
 
+States = StateGraph | TextStates | VectorStates
 FIRST_CAPACITY, LEAST_CAPACITY = 256, 4
 FIRST_WORDS = 1 << 16  # of configurations, which are long if many kinds crashed
 BYTES_OF_A_KIND = 250  # in the graph of states
@@ -27,9 +30,7 @@ def require_room(size: int, most_bytes: int | None) -> None:
 class Layout:
     """The memory of a search. Keys are numbered in order of size, the smallest first."""
 
-    def __init__(
-        self, columns: Columns, graph: StateGraph | TextStates, loops: Loops, keys: int, most_bytes: int | None
-    ) -> None:
+    def __init__(self, columns: Columns, graph: States, loops: Loops, keys: int, most_bytes: int | None) -> None:
         """Raise NoRoomError if there are not enough bytes."""
         self.graph, self.loops = graph, loops
         count, events = len(columns.kind), len(columns.events)
@@ -40,13 +41,14 @@ class Layout:
         capacity = FIRST_CAPACITY
         while capacity > LEAST_CAPACITY and capacity * (CONFIGURATION_WORDS + classes) > FIRST_WORDS:
             capacity //= 2
-        self._sizes = sizes = Sizes(kinds, count, events, keys, classes, min(count, loops.most_open) + 1, capacity)
+        self._sizes = sizes = Sizes(kinds, count, events, keys, classes, min(count, SLOT_BITS), capacity)
         self.bytes_beside = BYTES_OF_A_KIND * len(columns.kinds)
         if most_bytes is not None:
             require_room(self.bytes_beside + words(sizes) * loops.word_bytes, most_bytes)
         self._memory = loops.memory(sizes)
         self.now = now = self._memory.now
-        now.open_limit, now.texts = loops.most_open, int(isinstance(graph, TextStates))
+        now.texts, now.vectors = int(isinstance(graph, TextStates)), int(isinstance(graph, VectorStates))
+        now.initial = FIRST if now.vectors else 0
         now.initial_text, now.initial_text_end = graph.initial_text
         self._memory.fill(graph.flags, graph.footprints, kind, columns.key, columns.events)
 
@@ -72,22 +74,30 @@ class Layout:
         self.now.step_limit = self.now.steps + most_steps
         return self._memory.run(graph.words, graph.rows, graph.shape_flags, graph.blob)
 
+    @property
+    def _larger(self) -> Sizes:
+        if self.now.most_open > self._sizes.slots:
+            return self._sizes._replace(slots=self.now.most_open)
+        return self._sizes._replace(capacity=2 * self._sizes.capacity)
+
+    @property
+    def bytes_when_grown(self) -> int:
+        return words(self._larger) * self.loops.word_bytes
+
     def grow(self) -> None:
-        """Make room for twice as many configurations. The return that ran out of it starts over."""
-        self._sizes = self._sizes._replace(capacity=2 * self._sizes.capacity)
+        """Make room for all open operations, or for twice as many configurations. The current return starts over."""
+        self._sizes = self._larger
         self._memory.resize(self._sizes)
         self.now = now = self._memory.now
         now.configuration_count = now.first_new
         now.returning = 0
 
-    def kinds(self) -> list[int]:
-        """Return the kind of each operation."""
-        return self.loops.listed(self._memory.array("kind"))
-
     def open_kinds(self) -> list[int]:
         """Return the kinds of the open operations."""
-        kinds, mask = self._memory.array("slot_kind"), self.now.open
-        return [int(kinds[slot]) for slot in range(self.now.most_open) if mask >> slot & 1]
+        kinds, mask = self._memory.array("slot_kind"), self._memory.array("open")
+        return [
+            int(kinds[slot]) for slot in range(self.now.most_open) if mask[slot // SLOT_BITS] >> slot % SLOT_BITS & 1
+        ]
 
     def states(self, most: int) -> set[int]:
         """Return the numbers of the states found at the current return, in at most that many configurations."""

@@ -13,8 +13,9 @@ from splitbrain.checkers.history.columns import Columns
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.loops import Loops
+from splitbrain.checkers.loops.programs import ILLEGAL_STATE
 from splitbrain.checkers.loops.search_arrays import Integers
-from splitbrain.checkers.loops.transitions import EMPTY, ILLEGAL_STATE, IRRELEVANT, OBSERVER, OVERWRITE, STATE_BITS
+from splitbrain.checkers.loops.transitions import EMPTY, IRRELEVANT, OBSERVER, OVERWRITE, STATE_BITS
 from splitbrain.checkers.models import Illegal, Model, State
 
 if TYPE_CHECKING:
