@@ -1,13 +1,12 @@
-"""Measure how fast the checkers decide, as JSON: `python benchmarks/checker.py [etcd] [kv] [unique] [five] [memory]`.
+"""Measure how fast the checkers decide, as JSON: `python benchmarks/checker.py [FAMILY...]`; `main` lists them.
 
-etcd and kv need the public corpus (SPLITBRAIN_CORPUS). If PORCUPINE_DIR names a folder with an executable `driver`
-around Porcupine, the same histories are given to it in the same run, and the output has ratios. The driver reads one
-JSON object per line (see `question`) and answers each with {"name", "verdict", "seconds"}.
+etcd and kv need the public corpus (SPLITBRAIN_CORPUS). If PORCUPINE_DIR names a folder with the executable `driver`
+(see porcupine_driver.go), the same histories are given to Porcupine in the same run, and the output has ratios.
 
-Times are from a parsed history (or columns in memory) to the engine's verdict, with loops loaded, the best of up to
-`REPEATS` runs, each on a fresh copy. What reading a history produces (numbers of keys and kinds, texts as bytes) is
-reused, what a check finds out is not. `proved` includes the replay of the witness, or the explanation and its
-confirmation.
+Times are processor seconds from a history that was read, with the compiled loops loaded, the best of up to `REPEATS`
+runs. `seconds` is the time to the engine's verdict, cold: all that earlier checks found out, about this history or any
+other, is cleared before each run. `seconds warm` keeps it. `seconds proved` is cold, and includes the replay of the
+witness, or the explanation and its confirmation.
 """
 
 import json
@@ -17,29 +16,47 @@ import subprocess
 import sys
 import time
 import tracemalloc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import product
 from pathlib import Path
 from random import Random
 from typing import TypeVar
 
 import numpy as np
-from checker_histories import blind, never_written, register_history, stale
+from checker_histories import (
+    a_counter,
+    a_multi_register,
+    a_queue,
+    a_set,
+    a_store,
+    blind,
+    never_written,
+    register_history,
+    simulated,
+    stale,
+    swapped,
+)
 from msgspec import UNSET
 
-from splitbrain.checkers import Budget, History, Model, check, formats, models
+from splitbrain.checkers import Budget, Event, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import KeyDecisions
 from splitbrain.checkers.engines import register as unique_register
 from splitbrain.checkers.engines.decision import Answer
+from splitbrain.checkers.engines.search.shared_graphs import forget
+from splitbrain.checkers.history.columns import Columns
+from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.loops.compiled import compiled
 from splitbrain.checkers.loops.register_kernel import NEVER
 
-REPEATS = 20
+REPEATS = 5
 TIMEOUT_S = 10
-ENOUGH_S = 0.5  # spent on one history, after which it is not repeated
+BUDGET = Budget(seconds=TIMEOUT_S)
+ENOUGH_S = 0.1  # spent on one history, after which it is not repeated
 CORPUS = Path(os.environ.get("SPLITBRAIN_CORPUS", Path(__file__).parents[2] / "shared" / "corpus")) / "porcupine"
 NUMBERS = {"read": 0, "write": 1, "cas": 2, "get": 3, "put": 4, "append": 5}
+NUMBERS |= {"add": 6, "enqueue": 6, "push": 6, "remove": 7, "dequeue": 8, "pop": 8}
 VERDICTS = {Answer.LINEARIZED: "valid", Answer.REFUTED: "invalid", Answer.EXHAUSTED: "unknown"}
 Row = dict[str, object]
 T = TypeVar("T")
@@ -47,7 +64,7 @@ T = TypeVar("T")
 
 def main() -> None:
     """Print one JSON object with a list of rows and a summary for every requested family."""
-    families = {"etcd": etcd, "kv": kv, "unique": unique, "five": five, "memory": memory}
+    families = {one.__name__: one for one in (etcd, kv, objects, five, crowded, queues, million, deep, unique, memory)}
     json.dump({name: families[name]() for name in sys.argv[1:] or families}, sys.stdout, indent=1)
     print()
 
@@ -88,15 +105,79 @@ def five() -> Row:
     return compared(histories, initial=0)
 
 
+def objects() -> Row:
+    """Measure five valid histories of each model whose values repeat, so that it has to be searched."""
+    makers = {
+        "multi-register": (partial(a_multi_register, registers=5, values=5), 1000, 10),
+        "set": (partial(a_set, elements=10), 1000, 10),
+        "queue": (partial(a_queue, name="queue", values=3), 200, 5),
+        "stack": (partial(a_queue, name="stack", values=3), 200, 5),
+        "counter": (a_counter, 10_000, 10),
+        "kv": (partial(a_store, keys=100), 100_000, 10),
+    }
+
+    def made(model: str, random: Random) -> History:
+        make, count, clients = makers[model]
+        return as_read(simulated(random, make(random), count, clients))
+
+    return {one: compared([(f"seed {seed}", made(one, Random(seed)), one) for seed in range(5)]) for one in makers}
+
+
+def crowded() -> Row:
+    """Measure a cas register of five values with many clients: 20 valid histories each, and 20 with a stale read."""
+
+    def made(clients: int) -> Iterator[tuple[str, History, str]]:
+        for seed in range(40):
+            random = Random(seed)
+            operations = register_history(random, 600, clients, values=5)
+            spoiled = stale(random, operations) if seed % 2 else operations
+            yield f"seed {seed}", History.of_operations(spoiled), "cas-register"
+
+    return {f"{clients} clients": alone(made(clients), initial=0) for clients in (80, 128, 256)}
+
+
+def queues(count: int = 10_000, seeds: int = 3) -> Row:
+    """Measure unique values: 5 and 20 clients, 0 and 5 % unfinished, valid and with one swap."""
+
+    def made(model: str) -> Iterator[tuple[str, History, str]]:
+        for clients, unfinished, seed in product((5, 20), (0, 0.05), range(seeds)):
+            name = f"{clients} clients, {unfinished:.0%} unfinished, seed {seed}"
+            random = Random(name)
+            operations = simulated(random, a_queue(random, model), count, clients, unfinished)
+            yield name, as_read(operations), model
+            yield f"{name}, swapped", as_read(swapped(random, operations)), model
+
+    return {model: alone(made(model)) for model in ("queue", "stack")}
+
+
+def million() -> Row:
+    return queues(10**6, seeds=1)
+
+
+def deep() -> Row:
+    """Measure a set of 100,000 adds and a read, and a queue and a stack that are filled as far and emptied."""
+    random, size = Random(0), 100_000
+    elements = iter(range(size))
+    adds = simulated(random, lambda _: ("add", next(elements), None, None), size, 5)
+    made = {"set": [*adds, Operation(f="read", result=[*range(size)], call_time=size, return_time=size + 1)]}
+    for model in ("queue", "stack"):
+        made[model] = simulated(random, a_queue(random, model, depth=size), 2 * size, 5)
+    return alone((model, as_read(operations), model) for model, operations in made.items())
+
+
+def as_read(operations: list[Operation]) -> History:
+    """Return the history of ok and unfinished operations in the form that reading a file gives it."""
+    events = [(one.call_time, "invoke", one, one.value) for one in operations]
+    events += [(one.return_time, "ok", one, one.result) for one in operations if one.status == "ok"]
+    events.sort(key=lambda event: event[0])
+    return History.of_events(
+        Event(type=kind, process=one.process, f=one.f, key=one.key, value=value) for _, kind, one, value in events
+    )
+
+
 def compared(histories: list[tuple[str, History, str]], initial: int | None = None) -> Row:
     """Return a row for every history, with Porcupine's figures if available, and the totals."""
-    asked = [(history, models.get(model, initial)) for _, history, model in histories]
-    rows: list[Row] = [{"name": name} for name, _, _ in histories]
-    for history, model in asked:  # load the loops
-        decided(history, model)
-    for row, (history, model) in zip(rows, asked, strict=True):
-        row["verdict"], row["seconds"] = repeated(decided, history, model)
-        row["proved"], row["seconds proved"] = repeated(proved, history, model)
+    rows = [measured(*one, initial) for one in histories]
     peer = porcupine(histories, initial)
     for row in rows:
         if row["name"] in peer:
@@ -104,14 +185,36 @@ def compared(histories: list[tuple[str, History, str]], initial: int | None = No
     return {"rows": rows, **summary(rows)}
 
 
-def repeated(answer: Callable[[History, Model], str], history: History, model: Model) -> tuple[str, float]:
-    """Return the answer and the best time, each time for another copy, so that nothing kept from one run helps the
-    next.
-    """
+def alone(histories: Iterable[tuple[str, History, str]], initial: int | None = None) -> Row:
+    """Return the same without Porcupine."""
+    rows = [measured(*one, initial) for one in histories]
+    return {"rows": rows, **summary(rows)}
+
+
+def measured(name: str, history: History, model_name: str, initial: int | None) -> Row:
+    model, row = models.get(model_name, initial), Row(name=name)
+    compiled()
+    proved(history, model)  # loads all code that it takes, and warms the history
+    _, row["seconds warm"] = repeated(decided, lambda: history, model)
+    row["verdict"], row["seconds"] = repeated(decided, partial(cold, history), model)
+    row["proved"], row["seconds proved"] = repeated(proved, partial(cold, history), model)
+    return row
+
+
+def cold(history: History) -> History:
+    """Forget all transitions, and return the history as it was when it had just been read."""
+    forget()
+    operations, columns = history.operations, history.columns
+    if isinstance(operations, RecordedOperations):
+        operations = operations[:]
+    return History(operations, history.source, Columns(operations, columns.keys, columns.key, columns.events))
+
+
+def repeated(answer: Callable[[History, Model], str], given: Callable[[], History], model: Model) -> tuple[str, float]:
+    """Return the answer and the best time."""
     said, best, spent = "", float("inf"), 0.0
     for _ in range(REPEATS):
-        copy = History(history.operations, history.source, history.columns.renamed())
-        said, seconds = timed(partial(answer, copy, model))
+        said, seconds = timed(partial(answer, given(), model))
         best, spent = min(best, seconds), spent + seconds
         if spent > ENOUGH_S:
             break
@@ -120,18 +223,18 @@ def repeated(answer: Callable[[History, Model], str], history: History, model: M
 
 def decided(history: History, model: Model) -> str:
     """Return what the engines decide, key by key until one is refuted."""
-    return VERDICTS[KeyDecisions(history, model, "auto", Meter(Budget(seconds=TIMEOUT_S)), load=True).answer]
+    return VERDICTS[KeyDecisions(history, model, "auto", Meter(BUDGET, time.process_time), load=True).answer]
 
 
 def proved(history: History, model: Model) -> str:
     """Return what `check` decides, including all evidence."""
-    return check(history, model, budget=Budget(seconds=TIMEOUT_S)).verdict
+    return check(history, model, budget=BUDGET, clock=time.process_time).verdict
 
 
 def timed(action: Callable[[], T]) -> tuple[T, float]:
     """Return the result of the action, and its seconds."""
-    start = time.perf_counter()
-    return action(), time.perf_counter() - start
+    start = time.process_time()
+    return action(), time.process_time() - start
 
 
 def summary(rows: list[Row]) -> Row:
@@ -139,6 +242,7 @@ def summary(rows: list[Row]) -> Row:
     ours = [float(str(row["seconds"])) for row in rows]
     said: Row = {
         "total": sum(ours),
+        "total warm": sum(float(str(row["seconds warm"])) for row in rows),
         "geometric mean": statistics.geometric_mean(ours),
         "slowest": max(ours),
         "unknown": sum(row["verdict"] == "unknown" for row in rows),
@@ -180,6 +284,7 @@ def question(name: str, history: History, model: str, initial: int | None) -> st
             "A": str(one.value[0] if one.f == "cas" else one.value),
             "B": str(one.value[1]) if one.f == "cas" else "",
             "Out": str(one.actual if one.status == "fail" else one.result),
+            "Numbers": flattened(one.result if one.value is None else one.value),
             "Saw": one.actual is not UNSET,
             "Status": ("ok", "fail", "info").index(one.status),
             "Call": one.call_rank,
@@ -192,6 +297,12 @@ def question(name: str, history: History, model: str, initial: int | None) -> st
     return json.dumps(
         {"Name": name, "Model": model, "Init": start, "Timeout": TIMEOUT_S, "Repeat": REPEATS, "Ops": operations}
     )
+
+
+def flattened(value: object) -> list[int]:
+    if isinstance(value, tuple):
+        return [number for item in value for number in flattened(item)]
+    return [value if isinstance(value, int) else -1]
 
 
 def unique() -> Row:
@@ -276,8 +387,6 @@ def columns(count: int, clients: int, crashed: float, cas: bool, spoiled: bool) 
 
 def memory() -> Row:
     """Measure how far a search that explodes on 100,000 operations exceeds its limits of time and memory."""
-    from splitbrain.checkers import Operation
-
     adds = [Operation(f="add", value=2**n, process=n, call_time=0, return_time=10**7 + n) for n in range(50)]
     reads = [
         Operation(f="read", result=-1 if n == 0 else 0, process=100, call_time=10 * n, return_time=10 * n + 5)

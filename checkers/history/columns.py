@@ -92,11 +92,6 @@ class Columns:
         key = array("q", [keys.setdefault(operation.key, len(keys)) for operation in operations])
         return cls(operations, list(keys), key, events)
 
-    def renamed(self) -> "Columns":
-        """Return the same columns with another list of names, so that a search does not recognise them."""
-        kinds = Kinds([*self.names], self.kinds, self.kind, self.texts)
-        return Columns(self._operations, self.keys, self.key, self.events, kinds)
-
     def part(self, operations: Sequence[Operation], places: Sequence[int]) -> "Columns":
         """Return the columns of only these operations, which are at these places. O(n)."""
         new = array("q", [-1]) * len(self.key)

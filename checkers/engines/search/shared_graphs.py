@@ -22,8 +22,13 @@ def graph_for(history: History, model: Model, loops: Loops) -> StateGraph:
     initial = exact_key(model.initial)
     shared = _kept.graph(model, initial, loops)
     if len(shared.kinds) + len(shared.states) > MOST_SHARED:
-        _kept.graph.cache_clear()
+        forget()
     return _kept.graph(model, initial, loops)
+
+
+def forget() -> None:
+    """Drop all graphs of this thread."""
+    _kept.graph.cache_clear()
 
 
 def may_be_shared(model: Model) -> bool:
