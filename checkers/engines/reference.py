@@ -2,8 +2,9 @@
 
 This is Wing and Gong's search (1993) with Lowe's memoization (2017), on the graph of real-time precedence: take an
 operation whose predecessors were all taken, apply the model, remember the configuration, continue; backtrack when
-stuck. Two rules shorten it. A read that agrees is taken at once, since every order that takes it later works as well
+stuck. Three rules shorten it. A read that agrees is taken at once, since every order that takes it later works as well
 with it first. The same is true of an operation that commutes with everything it need not precede (`Hints.commutes`).
+Equal operations that never returned are interchangeable, and are taken in order of their calls.
 
 All other engines are tested against this one, and a refutation of theirs counts only once this search has confirmed it.
 networkx takes longer to load than most histories to check, so it is loaded with the first graph.
@@ -11,13 +12,14 @@ networkx takes longer to load than most histories to check, so it is loaded with
 
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import heappop, heappush
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from splitbrain.checkers.budget import Budget, Meter, size_of
 from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.models import Illegal, Model, State
 
@@ -86,6 +88,7 @@ def _searched(operations: Sequence[Operation], model: Model, meter: Meter) -> De
     graph = precedence(operations, meter)
     if graph is None:
         return _exhausted(meter)
+    graph.add_edges_from(_unfinished_twins(operations))
     merged = model.normalizer(operations) if model.normalizer is not None else None
     looks = [model.is_read_only(operation) for operation in operations]
     commutes = [model.commutes is not None and model.commutes(operation) for operation in operations]
@@ -136,6 +139,16 @@ def _searched(operations: Sequence[Operation], model: Model, meter: Meter) -> De
             meter.bytes -= BYTES_OF_A_FRAME + 8 * len(frame.enabled)
     states = tuple(sorted(before_last, key=repr))
     return Decision(Answer.REFUTED, NAME, blocked=last, states=states)
+
+
+def _unfinished_twins(operations: Sequence[Operation]) -> Iterator[tuple[int, int]]:
+    """Yield the place of each unfinished operation with that of the next one of its kind."""
+    alike: dict[object, list[int]] = {}
+    for place, one in enumerate(operations):
+        if not one.returned:
+            alike.setdefault(kind_key(one), []).append(place)
+    for places in alike.values():
+        yield from pairwise(sorted(places, key=lambda place: operations[place].call_rank))
 
 
 def _first_call(operations: Sequence[Operation], tied: Sequence[int], linearized: int) -> int:

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.engines.cuts import latest_start
-from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
 from splitbrain.checkers.engines.reference import search
 from splitbrain.checkers.engines.register import SENTENCES, reason_of
 from splitbrain.checkers.engines.shortcuts import PARTS, RULES
 from splitbrain.checkers.engines.versions import contradiction, impossible
 from splitbrain.checkers.explain.counter_windows import summed_up
 from splitbrain.checkers.explain.possible_states import states_when_returned
-from splitbrain.checkers.explain.windows import FailingWindow, Refuter, reduced, reduced_freely
+from splitbrain.checkers.explain.windows import FEW, FailingWindow, Refuter, reduced, reduced_freely
 from splitbrain.checkers.history import History, as_of
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.history.phrases import did
@@ -32,6 +32,7 @@ from splitbrain.checkers.loops.register_kernel import NEVER_WRITTEN
 from splitbrain.checkers.models import Model, State, cas_argument
 from splitbrain.checkers.models.guard import BuiltInStep
 from splitbrain.checkers.models.model import Anomaly
+from splitbrain.checkers.models.queues import QUEUES, merging_untaken
 from splitbrain.checkers.result import Violation
 
 PREFIX_SEARCHED = 20_000  # operations above which the failing prefix need not be the shortest
@@ -56,13 +57,14 @@ def explain(
     refuted = Refuter(model, meter.part(steps=TESTS * enough, share=SHARE_TO_MINIMISE), enough)
     blocked = decision.blocked if decision.blocked >= 0 else _returned(history)[-1]
     found = (
-        _by_core(history, blocked, decision, refuted)
+        _by_sweep(history, decision, refuted)
+        or _by_core(history, blocked, decision, refuted)
         or _by_rule(history, blocked, decision, refuted)
         or _by_deletion(history, blocked, decision, refuted)
     )
     window, why = _shortened(found.window, found.why, model, meter)
     found = Found(found.known_at, window, why)
-    confirmed = search(found.window.operations, found.window.judge, meter.part(steps=meter.budget.steps)).answer
+    confirmed = search(window.operations, merging_untaken(window.judge), meter.part(steps=meter.budget.steps)).answer
     if confirmed is Answer.LINEARIZED and len(found.window.operations) < len(history):
         found = Found(_returned(history)[-1], FailingWindow(history.operations, model), "")
         confirmed = search(history.operations, model, meter.part(steps=meter.budget.steps)).answer
@@ -110,13 +112,16 @@ def as_named(
         Budget(seconds=seconds, steps=CORE_STEPS + STEPS_A_TEST_MORE * len(core), bytes=meter.budget.bytes), meter.clock
     )
     window, why = _shortened(FailingWindow(core, decision.judge or model), decision.sentence, model, allowance)
-    if search(window.operations, window.judge, allowance).answer is not Answer.REFUTED:
+    if search(window.operations, merging_untaken(window.judge), allowance).answer is not Answer.REFUTED:
         return None
+    known_at = max(blocked.return_rank, _blocked(window).return_rank)
+    if decision.engine == PUT_AND_TAKE:  # its prefix may end with a take that is not in the core
+        blocked = _blocked(window)
     return Violation(
         key=key,
         blocked=blocked,
         states=(),
-        prefix=as_of(relevant, _blocked(window).return_rank),
+        prefix=as_of(relevant, known_at),
         window=tuple(window.operations),
         judge=window.judge,
         sentence=_sentence(blocked, key, why, history.source),
@@ -162,6 +167,20 @@ class Found(NamedTuple):
     known_at: int
     window: FailingWindow
     why: str
+
+
+def _by_sweep(history: History, decision: Decision, refuted: Refuter) -> Found | None:
+    """Return the core that the engine for queues and stacks names, whichever engine has refuted the history."""
+    if refuted.model.datatype in QUEUES and decision.engine != PUT_AND_TAKE:
+        decision = refuted.decided(history)
+    if decision.engine != PUT_AND_TAKE or not decision.core:
+        return None
+    core = History([history.operations[place] for place in decision.core], history.source)
+    window = FailingWindow(core.operations, refuted.model)
+    if len(core) <= FEW:
+        smaller = reduced(core, _blocked(window), refuted)
+        window = smaller if len(smaller.operations) == len(core) else window  # the sentence is about all of the core
+    return Found(decision.blocked, window, decision.sentence)
 
 
 def _by_core(history: History, blocked: int, decision: Decision, refuted: Refuter) -> Found | None:

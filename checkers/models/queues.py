@@ -1,11 +1,14 @@
 """Queues and stacks: values are put and taken. A take returns null if there is nothing to take."""
 
 from bisect import bisect
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from numbers import Number
 from typing import Any, Final
 
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.hints import items, put_before, value_put_or_taken
+from splitbrain.checkers.history.values import UNSEEN
+from splitbrain.checkers.models.hints import TAKES, items, put_before, value_put_or_taken
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, frozen_initial
 
 QUEUES: Final = ("queue", "stack", "priority-queue", "unordered-queue")
@@ -50,6 +53,16 @@ def _model(name: str, initial: object, empty: State, step: Step, put: str = "enq
 
 def starts_empty(model: Model) -> bool:
     return model.initial == ((frozenset(), 0) if model.datatype == "unordered-queue" else ())
+
+
+def merging_untaken(model: Model) -> Model:
+    """Return the same model for a search of many values that no take returned, whose order it need not try."""
+    return replace(model, normalizer=_merge_untaken) if model.datatype in ("queue", "stack") else model
+
+
+def _merge_untaken(operations: Iterable[Operation]) -> Callable[[Any], State]:
+    taken = {one.result for one in operations if one.f in TAKES}
+    return lambda values: tuple([value if value in taken else UNSEEN for value in values])
 
 
 def _queue_step(values: Values, operation: Operation) -> State | Illegal:
