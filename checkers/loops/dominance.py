@@ -5,7 +5,7 @@ other. Configurations that could cover each other share a bucket: a chain, which
 """
 
 from splitbrain.checkers.loops.search_arrays import Search
-from splitbrain.checkers.loops.vectors import mix
+from splitbrain.checkers.loops.vectors import LOW_BITS, mix
 
 
 def covered(s: Search, config: int) -> bool:
@@ -60,20 +60,39 @@ def bucket(s: Search, config: int) -> int:
     return mix(mixed) & 2 * now.capacity - 1
 
 
+def cost(s: Search, config: int) -> int:
+    """Return how unpromising a configuration is.
+
+    First count the crashed operations that it used, then the open ones that it has not discharged, and the overwrites
+    that it cannot use again.
+    """
+    now, total = s.now, 0
+    for crash_class in range(now.class_count):
+        total += s.used[config * now.class_count + crash_class] * (now.most_open + 1)
+    for word in range(now.mask_words):
+        row = config * now.mask_words + word
+        burdens = s.open[word] & ~s.discharged[row] | s.visible[row]
+        while burdens:
+            burdens &= burdens - 1
+            total += 1
+    return total
+
+
 def narrow(s: Search) -> None:
-    """Keep the `width` configurations of the frontier that used the fewest crashed operations."""
-    now = s.now
-    count, kept, spent = now.frontier_size, 0, 0
+    """Keep the `width` configurations of the frontier that cost least."""
+    now, costs = s.now, s.next_in_bucket  # the buckets are not in use between returns
+    for place in range(now.frontier_size):
+        costs[place] = cost(s, s.frontier[place])
+    kept = least = 0
     while kept < now.width:
-        for place in range(count):
-            config = s.frontier[place]
-            total = 0
-            for crash_class in range(now.class_count):
-                total += s.used[config * now.class_count + crash_class]
-            if total == spent and kept < now.width:
-                s.survivors[kept] = config
+        following = LOW_BITS
+        for place in range(now.frontier_size):
+            if costs[place] > least:
+                following = min(following, costs[place])
+            elif costs[place] == least and kept < now.width:
+                s.survivors[kept] = s.frontier[place]
                 kept += 1
-        spent += 1
+        least = following
     for place in range(kept):
         s.frontier[place] = s.survivors[place]
     now.frontier_size = kept

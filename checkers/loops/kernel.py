@@ -18,7 +18,7 @@ docs/checking.md has measurements:
 - an update that nothing observed is not followed by an overwrite;
 - at a return, only operations with the same footprint take place, since all others commute with it and can wait.
 
-A pass with a `width` keeps only the configurations that used the fewest crashed operations. A survivor is still a
+A pass with a `width` keeps only the most promising configurations (`dominance.cost`). A survivor is still a
 linearization, but an empty set proves nothing.
 """
 
