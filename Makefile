@@ -15,7 +15,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-slow lint check fuzz fuzz-models lock wheel clean
+.PHONY: help setup test-setup demo test test-slow lint check fuzz fuzz-models fuzz-queues lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -47,6 +47,9 @@ fuzz: setup ## compare verdicts on random histories with brute force; options in
 
 fuzz-models: setup ## do the same with models as users write them
 	$(VENV)/bin/python tests/checkers/fuzz_models.py $(FUZZ_ARGS)
+
+fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks with the search
+	$(VENV)/bin/python tests/checkers/fuzz_queues.py $(FUZZ_ARGS)
 
 lock: setup ## pin the newest versions that pyproject.toml allows
 	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra report --output-file requirements.lock

@@ -14,8 +14,8 @@ import msgspec
 from splitbrain.checkers import models
 from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter
 from splitbrain.checkers.engines import ENGINES, KeyDecisions, decide, relevant
-from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.engines.replay import UNFINISHED, replay
+from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
+from splitbrain.checkers.engines.replay import UNFINISHED, replay, replays_compiled
 from splitbrain.checkers.engines.shortcuts import RULES
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columns import LazyOperations
@@ -241,7 +241,7 @@ def _proved(
         relevant=history.at(places),
     )
     if decision.answer is Answer.LINEARIZED:
-        return _replayed(result, history.at(decision.order), model, meter)
+        return _replayed(result, history, decision, model, meter)
     if decision.answer is Answer.EXHAUSTED:
         return result
     from splitbrain.checkers.explain import EXACT, PREFIX_SEARCHED, as_named  # a valid history does without
@@ -251,7 +251,11 @@ def _proved(
     # To explain a history takes a few passes over it, as deciding did.
     is_late = meter.seconds_left is not None and meter.seconds_left < meter.seconds
     is_long = len(history) > PREFIX_SEARCHED
-    violation = named() or explained() if is_long and (is_late or decision.engine == RULES) else explained() or named()
+    violation = (
+        named() or explained()
+        if is_long and (is_late or decision.engine in (RULES, PUT_AND_TAKE))
+        else explained() or named()
+    )
     if violation is None and decision.engine not in EXACT and engine == "auto" and meter.read_clock():
         return _proved(history, decide(history, model, "search", meter), model, "search", meter, steps, span)
     if violation is None:
@@ -283,9 +287,11 @@ def _refuted(violation: Violation, keys: str = "") -> str:
     return f"not linearizable. {violation.statement}{keys}"
 
 
-def _replayed(result: Result, order: Sequence[Operation], model: Model, meter: Meter) -> Result:
+def _replayed(result: Result, history: History, decision: Decision, model: Model, meter: Meter) -> Result:
     """Return a valid result once the witness was replayed within the time that is left."""
-    mistake = replay(order, result.relevant, model, meter.part())
+    order, mistake = history.at(decision.order), None
+    if not (decision.replayed or replays_compiled(decision.order, history, model)):
+        mistake = replay(order, result.relevant, model, meter.part())
     if mistake is UNFINISHED:
         reason = f"the {result.engine} found a linearization, but {mistake}"
         return replace(result, reason=reason)

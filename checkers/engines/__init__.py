@@ -6,6 +6,7 @@ word: see `checkers.linearizable`.
 
 from array import array
 from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -31,6 +32,7 @@ from splitbrain.checkers.models.guard import is_ours
 from splitbrain.checkers.models.queues import QUEUES
 
 STEPS_PER_PART = 5_000
+SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
 SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
 
 
@@ -78,13 +80,15 @@ def _results(question: Question) -> Decision | None:
     def replayed(relevant: Sequence[Operation]) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
         operations = list(relevant)
-        order = model.likely_order(operations)
+        order = model.likely_order(operations) if meter.read_clock() else None
         if order is None or replay(order, operations, model, meter.part()) is not None:
             return None
         place_of = {one.call_rank: place for place, one in enumerate(operations)}
-        return Decision(Answer.LINEARIZED, "results", order=[place_of[one.call_rank] for one in order])
+        return Decision(Answer.LINEARIZED, "results", order=[place_of[one.call_rank] for one in order], replayed=True)
 
-    return _on_relevant(question, replayed) or by_rules(history, model)
+    found = _on_relevant(question, replayed)
+    is_search_sooner = model.datatype and question.loops.compiled and len(history) <= SEARCHED_BEFORE_RULES
+    return found if found or is_search_sooner else by_rules(history, model)
 
 
 def _search(question: Question) -> Decision:
@@ -261,6 +265,8 @@ def relevant(history: History, model: Model) -> Sequence[int]:
         examples, alike = columns.kinds, columns.kind
     elif recorded is not None and ours:
         examples, alike = recorded.shapes
+    elif model.datatype in QUEUES and "fail" not in map(attrgetter("status"), operations):
+        return places
     else:
         found = array("q", [place for place, one in enumerate(operations) if model.is_relevant(one)])
         return found if len(found) < len(places) else places

@@ -25,6 +25,7 @@ class Decision(msgspec.Struct, frozen=True):
     other, and `sentence` says how. `blocked` is an operation such that the history up to its return has no
     linearization, or -1; `states` are all states that were possible just before. `why` says why this engine decided,
     `progress` how far an exhausted search got. `judge` is the model that rejects the core, if a rule has named it.
+    `replayed` says that `order` has passed `replay` already.
     """
 
     answer: Answer
@@ -37,3 +38,4 @@ class Decision(msgspec.Struct, frozen=True):
     states: tuple[State, ...] = ()
     progress: str = ""
     judge: Model | None = None
+    replayed: bool = False

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.value_table import NOTHING
 from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.loops import Loops, queue_rows
 from splitbrain.checkers.loops.search_arrays import Integers
@@ -36,17 +37,19 @@ def rows_of(operations: Sequence[Operation], model: Model, loops: Loops) -> Rows
         role, codes = loops.filled(len(operations), 0), loops.filled(len(operations), 0)
         columns = operations.calls, operations.ends, recording.code, recording.value
         compiled.read_recording(*map(loops.view, columns), recording.names.get(put, -1), role, codes)
-        codes_will_do = discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.kept))
-        values = [*loops.listed(codes)] if codes_will_do else [*map(table.value, loops.listed(codes))]
-        null = table.code(None) if codes_will_do else None
+        if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.kept)):  # one code each
+            value, _ = loops.numbered(loops.array([NOTHING]), codes)
+            null, value = value[0], value[1:]
+            return Rows(discipline, role, value) if compiled.mark_empty(role, value, null) else None
+        values = [*map(table.value, loops.listed(codes))]
     else:
         role = loops.array([IGNORED if one.status == "fail" else PUT if one.f == put else TAKE for one in operations])
-        values, null = [one.value if one.f == put else one.result for one in operations], None
-    numbers: dict[State, int] = {null: 0}
+        values = [one.value if one.f == put else one.result for one in operations]
+    numbers: dict[State, int] = {None: 0}
     if discipline == PRIORITY:
         try:
             numbers.update(zip(sorted({*values} - {None}, key=priority), count(1)))
         except ModelError:  # the model will say where
             return None
     value = loops.array([*map(numbers.setdefault, values, count(1))])
-    return Rows(discipline, role, value) if compiled.mark_empty(role, value) else None
+    return Rows(discipline, role, value) if compiled.mark_empty(role, value, 0) else None

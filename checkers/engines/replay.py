@@ -1,14 +1,18 @@
-"""Replay a witness: what every valid verdict has passed. Shares no code with any engine."""
+"""Replay a witness: what every valid verdict has passed. Shares no reasoning with any engine."""
 
 from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.loops.compiled import LONG, compiled
 from splitbrain.checkers.models import ILLEGAL, Model
 from splitbrain.checkers.models.in_place import in_place
+from splitbrain.checkers.models.queues import QUEUES
 
 FIRST_RANKS = 1 << 10
+QUICK_STEPS = 32  # of a built-in model, which are counted together
 UNFINISHED = "the budget ran out before it was replayed"
 
 
@@ -21,9 +25,9 @@ def replay(
     """
     meter = meter or Meter(Budget())
     state, step = in_place(model)
-    spend, latest_call = meter.spend, -1
+    stride, latest_call = QUICK_STEPS if model.datatype else 1, -1
     placed = bytearray(FIRST_RANKS)
-    for operation in witness:
+    for number, operation in enumerate(witness):
         call = operation.call_rank
         if operation.return_rank < latest_call:
             return f"{operation} comes after an operation that was called after it had returned"
@@ -31,7 +35,7 @@ def replay(
             placed.extend(bytes(call))  # twice as many, or more
         if placed[call]:
             return f"{operation} is placed twice"
-        if not spend():
+        if number % stride == 0 and not meter.spend(stride):
             return UNFINISHED
         after = step(state, operation)
         if after is ILLEGAL:
@@ -42,6 +46,23 @@ def replay(
             latest_call = call
     missing = _missing(operations, placed)
     return None if missing is None else f"{missing} is missing"
+
+
+def replays_compiled(order: Sequence[int], history: History, model: Model) -> bool:
+    """Return true if this is a long history of a queue or stack, and compiled loops confirm the order of its places."""
+    loops = compiled() if model.datatype in QUEUES and len(history) >= LONG else None
+    if loops is None:
+        return False
+    from splitbrain.checkers.engines.put_and_take_rows import rows_of
+    from splitbrain.checkers.loops import queue_replay
+
+    rows, run, places = rows_of(history.operations, model, loops), loops.of(queue_replay), loops.array(order)
+    position, returned, wanted, held = (loops.filled(len(history) + 1, 0) for _ in range(4))
+    return bool(
+        rows
+        and run.keeps_real_time(places, loops.view(history.columns.events), rows.role, position, returned)
+        and run.is_legal(places, *rows, returned, wanted, held)
+    )
 
 
 def _missing(operations: Sequence[Operation], placed: bytearray) -> Operation | None:

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
-from splitbrain.checkers.history.texts import Texts
 
 MOST_CACHED: Final = 50_000  # operations of a history that are kept once they have been built
 
@@ -44,14 +43,13 @@ class Columns:
 
     `kinds` has one operation of each kind and `names` their keys; `kind` says which kind each operation is of, and
     `key` which of the `keys` it is on. `events` are the calls and returns in order: n for the call of operation n, ~n
-    for its return. `texts` holds the texts in the kinds, if any. In a long history every operation may be of its own
+    for its return. In a long history every operation may be of its own
     kind, so that kinds are determined on first use; `counted` says whether they have been.
     """
 
     names: list[object]
     kinds: list[Operation]
     kind: "array[int]"
-    texts: Texts | None
 
     def __init__(
         self,
@@ -64,13 +62,13 @@ class Columns:
         self.keys, self.key, self.events = keys, key, events
         self._operations = operations
         if kinds is not None:
-            self.names, self.kinds, self.kind, self.texts = kinds
+            self.names, self.kinds, self.kind = kinds
 
     def __getattr__(self, name: str) -> object:
         """Determine the kinds on first use."""
         if name not in Kinds._fields:
             raise AttributeError(name)
-        self.names, self.kinds, self.kind, self.texts = Kinds.of(self._operations)
+        self.names, self.kinds, self.kind = Kinds.of(self._operations)
         return self.__dict__[name]
 
     @property
@@ -120,7 +118,6 @@ class Columns:
             names=[self.names[number] for number in kinds],
             kinds=[self.kinds[number] for number in kinds],
             kind=kind,
-            texts=self.texts and self.texts.at(kinds),
         )
 
     def prefix(self, operations: Sequence[Operation], last: int) -> "Columns":
@@ -131,15 +128,13 @@ class Columns:
 
     def _kinds_of_prefix(self, operations: Sequence[Operation]) -> "Kinds":
         numbers = {name: number for number, name in enumerate(self.names)}
-        kinds, kind, like = [*self.kinds], self.kind[: len(operations)], []
+        kinds, kind = [*self.kinds], self.kind[: len(operations)]
         for place, operation in enumerate(operations):
             if operation.return_rank == NEVER:
                 kind[place] = numbers.setdefault(kind_key(operation), len(kinds))
                 if kind[place] == len(kinds):
                     kinds.append(operation)
-                    like.append(self.kind[place])
-        texts = self.texts and self.texts.with_unfinished(like, kinds[len(self.kinds) :])
-        return Kinds([*numbers], kinds, kind, texts)
+        return Kinds([*numbers], kinds, kind)
 
 
 class Kinds(NamedTuple):
@@ -148,7 +143,6 @@ class Kinds(NamedTuple):
     names: list[object]
     kinds: list[Operation]
     kind: "array[int]"
-    texts: Texts | None
 
     @classmethod
     def of(cls, operations: Iterable[Operation]) -> "Kinds":
@@ -161,7 +155,7 @@ class Kinds(NamedTuple):
             if number == len(kinds):
                 kinds.append(operation)
             kind.append(number)
-        return cls(list(numbers), kinds, kind, Texts.of(kinds))
+        return cls(list(numbers), kinds, kind)
 
 
 def _renumbered(column: "array[int]", places: Sequence[int]) -> "tuple[dict[int, int], array[int]]":

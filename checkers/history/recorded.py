@@ -47,12 +47,7 @@ class RecordedOperations(LazyOperations):
 
     def at(self, places: Sequence[int]) -> "RecordedOperations":
         """Return the operations at these places, in that order."""
-        mine, theirs = [self.calls[place] for place in places], [self.ends[place] for place in places]
-        found = RecordedOperations(self.recording, array("i", mine), array("i", theirs))
-        if "shapes" in self.__dict__:
-            examples, shape = self.shapes
-            found.shapes = examples, array("i", [shape[place] for place in places])
-        return found
+        return _Selection(self, places)
 
     def moments(self, timed: bool) -> tuple[list[float], list[float]]:
         """Return the calls and the returns, as times or else as ranks; NaN for an operation that never returned."""
@@ -118,23 +113,18 @@ class RecordedOperations(LazyOperations):
         """
         r = self.recording
         code, version, error, actual = r.code, r.version, r.error, r.actual
-        plain = version is None and error is None and actual is None
-        mismatch = r.errors.get("mismatch", MISSING)
-        numbers: dict[object, int] = {}
-        examples: list[Operation] = []
-        shape = array("i")
-        for place, (call, end) in enumerate(zip(self.calls, self.ends, strict=True)):
-            name: object = code[call] << TYPE_BITS | (code[end] & TYPE if end >= 0 else INFO)
-            if not plain and end >= 0:
-                ended = code[end] & TYPE != INFO
+        ends, mismatch = self.ends, r.errors.get("mismatch", MISSING)
+        names = [code[end] if end >= 0 else code[call] | INFO for call, end in zip(self.calls, ends, strict=True)]
+        if version is not None or actual is not None or mismatch != MISSING:
+            for place, end in enumerate(ends):
+                ended = names[place] & TYPE != INFO
                 numbered = ended and version is not None and version[end] != NO_VERSION
                 saw = ended and actual is not None and actual[end] != UNSET_CODE
-                name = name, numbered, saw, error is not None and error[end] == mismatch
-            number = numbers.setdefault(name, len(examples))
-            if number == len(examples):
-                examples.append(self[place])
-            shape.append(number)
-        return examples, shape
+                mismatched = end >= 0 and error is not None and error[end] == mismatch
+                names[place] = names[place] << 3 | numbered << 2 | saw << 1 | mismatched
+        numbers, first = Numbers(), 0
+        shape = array("i", [*map(numbers.__getitem__, names)])
+        return [self[first := names.index(name, first)] for name in numbers], shape
 
     @property
     def examples(self) -> Sequence[Operation]:
@@ -154,3 +144,32 @@ class RecordedOperations(LazyOperations):
         numbers = Numbers()
         key = array("q", [numbers[r.key[call]] for call in self.calls])
         return [r.key_values[number] for number in numbers], key
+
+
+class _Selection(RecordedOperations):
+    """Some operations of a recording. Their columns are gathered on first use, since few witnesses are ever read."""
+
+    def __init__(self, whole: RecordedOperations, places: Sequence[int]) -> None:
+        self.recording, self._whole, self._places = whole.recording, whole, places
+        self._names, self._processes, self._errors = whole._names, whole._processes, whole._errors
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    @cached_property
+    def calls(self) -> "Integers":  # type: ignore[override]
+        return self._gathered(self._whole.calls)
+
+    @cached_property
+    def ends(self) -> "Integers":  # type: ignore[override]
+        return self._gathered(self._whole.ends)
+
+    @cached_property
+    def shapes(self) -> "tuple[list[Operation], Integers]":
+        if "shapes" not in vars(self._whole):
+            return super().shapes
+        examples, shape = self._whole.shapes
+        return examples, self._gathered(shape)
+
+    def _gathered(self, column: "Integers") -> "Integers":
+        return array("i", [column[place] for place in self._places])

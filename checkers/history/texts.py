@@ -4,13 +4,14 @@ The encoding is injective, also for lone surrogates, and the encoding of a conca
 """
 
 from array import array
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Container, Sequence
+from itertools import accumulate, count
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.recorded import RecordedOperations
 
-SHAPE, VALUE, VALUE_END, RESULT, RESULT_END, ROW = 0, 1, 2, 3, 4, 5  # words of the row of a kind
-NO_TEXT = (-1, -1)
+SHAPE, BEGIN, END, ROW = range(4)  # words of the row of a kind
 
 
 def encode(text: str) -> bytes:
@@ -19,57 +20,48 @@ def encode(text: str) -> bytes:
 
 
 class Texts(NamedTuple):
-    """The texts in the kinds of operations.
+    """The text of each operation: the result of a read, and the argument of all others.
 
-    Each kind has a row: the number of its shape (name and status), then where its value begins and ends in `blob`, and
-    where its result does; -1 where there is no text.
+    Operations with the same shape (name and status) and text are of one kind here, whatever their keys. Each kind has a
+    row: the number of its shape, and where its text begins and ends in `blob`.
     """
 
     blob: bytes
-    shapes: "list[Operation]"
+    shapes: Sequence[Operation]
     rows: "array[int]"
+    kind: "array[int]"
 
     @classmethod
-    def of(cls, kinds: "Iterable[Operation]") -> "Texts | None":
-        """Return the texts of these kinds, or None if there are none. O(n)."""
-        places: dict[object, tuple[int, int]] = {}
-        numbers: dict[tuple[str, str], int] = {}
-        shapes: list[Operation] = []
-        parts: list[bytes] = []
-        rows = array("q")
-        length = 0
-        for kind in kinds:
-            shape = numbers.setdefault((kind.f, kind.status), len(shapes))
-            if shape == len(shapes):
-                shapes.append(kind)
-            rows.append(shape)
-            for text in (kind.value, kind.result):
-                place = NO_TEXT
-                if type(text) is str:
-                    known = places.get(text)
-                    if known is None:
-                        parts.append(encode(text))
-                        known = places[text] = length, length + len(parts[-1])
-                        length = known[1]
-                    place = known
-                rows.extend(place)
-        return cls(b"".join(parts), shapes, rows) if places else None
+    def of(
+        cls, operations: Sequence[Operation], reads: Container[str], is_relevant: Callable[[Operation], bool]
+    ) -> "Texts | None":
+        """Return the texts, or None if a relevant operation has something else in the place of one. O(n)."""
+        shapes, shape, said = _columns(operations, reads)
+        relevant = [*map(is_relevant, shapes)]
+        if not all(relevant):
+            said = [text if relevant[its] else "" for its, text in zip(shape, said, strict=True)]
+        if not {str}.issuperset(map(type, said)):
+            return None
+        first: list[dict[str, int]] = [{} for _ in shapes]  # a kind has the number and the row of its first operation
+        kind = array("q", [first[its].setdefault(text, place) for its, text, place in zip(shape, said, count())])
+        parts = [text if place == its else "" for its, text, place in zip(kind, said, count())]
+        joined = "".join(parts)
+        ends = array("q", accumulate(map(len, parts if joined.isascii() else map(encode, parts)), initial=0))
+        rows = array("q", [0]) * (ROW * len(kind))
+        rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = array("q", shape), ends[:-1], ends[1:]
+        return cls(encode(joined), shapes, rows, kind)
 
-    def at(self, kinds: Iterable[int]) -> "Texts":
-        """Return the texts of only these kinds. O(n)."""
-        rows = array("q")
-        for kind in kinds:
-            rows += self.rows[ROW * kind : ROW * kind + ROW]
-        return self._replace(rows=rows)
 
-    def with_unfinished(self, kinds: Sequence[int], unfinished: "Sequence[Operation]") -> "Texts":
-        """Return the texts with more kinds, each an unfinished version of an existing one."""
-        numbers = {(one.f, one.status): number for number, one in enumerate(self.shapes)}
-        shapes, rows = [*self.shapes], self.rows[:]
-        for kind, operation in zip(kinds, unfinished, strict=True):
-            shape = numbers.setdefault((operation.f, operation.status), len(shapes))
-            if shape == len(shapes):
-                shapes.append(operation)
-            value = self.rows[ROW * kind + VALUE : ROW * kind + RESULT]
-            rows.extend((shape, *value, *NO_TEXT))
-        return Texts(self.blob, shapes, rows)
+def _columns(
+    operations: Sequence[Operation], reads: Container[str]
+) -> tuple[Sequence[Operation], Sequence[int], list[Any]]:
+    """Return one operation of each shape, and the shape and the text of each operation."""
+    if isinstance(operations, RecordedOperations):
+        (shapes, shape), recording = operations.shapes, operations.recording
+        is_read, value, code = [one.f in reads for one in shapes], recording.table.value, recording.value
+        rows = zip(shape, operations.calls, operations.ends, strict=True)
+        return shapes, shape, [value(code[end if is_read[its] else call]) for its, call, end in rows]
+    examples = {(one.f, one.status): one for one in operations}
+    numbers = dict(zip(examples, count()))
+    said = [one.result if one.f in reads else one.value for one in operations]
+    return [*examples.values()], [numbers[one.f, one.status] for one in operations], said

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, MutableSequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from splitbrain.checkers.loops import keyed, register_kernel, transitions
+from splitbrain.checkers.loops import register_kernel, transitions
 from splitbrain.checkers.loops.memory import Memory
 from splitbrain.checkers.loops.search_arrays import TRIE_WORDS, Integers, Sizes, Trie
 
@@ -21,7 +21,7 @@ class Loops:
 
     compiled = False
     word_bytes = 36  # a list element and the integer that it refers to
-    search: Functions = MappingProxyType({"insert": transitions.insert, "all_texts": keyed.all_texts})
+    search: Functions = MappingProxyType({"insert": transitions.insert})
     register: Functions = MappingProxyType(vars(register_kernel))
 
     def of(self, loop: Loop) -> Loop:

@@ -4,7 +4,7 @@ Keys come smallest first. The operations of a key are numbered consecutively, in
 interpreted or compiled, like the kernel.
 """
 
-from splitbrain.checkers.history.texts import RESULT, RESULT_END, ROW, SHAPE, VALUE, VALUE_END
+from splitbrain.checkers.history.texts import BEGIN, END, ROW, SHAPE
 from splitbrain.checkers.loops.kernel import CRAMPED, FINISHED, FULL, LIVE, advance, start
 from splitbrain.checkers.loops.search_arrays import SLOT_BITS, Integers, Search
 from splitbrain.checkers.loops.text_trie import ROOT, clear, has_room, plant, walk
@@ -71,15 +71,6 @@ def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None
         sizes[size] += 1
 
 
-def all_texts(rows: Integers, flags: Integers) -> bool:
-    """Return whether every relevant kind got, put or appended a text."""
-    for row in range(0, len(rows), ROW):
-        flag = flags[rows[row + SHAPE]]
-        if flag != IRRELEVANT and rows[row + (RESULT if flag == OBSERVER else VALUE)] < 0:
-            return False
-    return True
-
-
 def run(s: Search) -> int:
     """Continue the current pass, and go on to the next key whenever there is a linearization."""
     now = s.now
@@ -124,13 +115,13 @@ def plant_texts(s: Search) -> bool:
         row = ROW * kind
         s.flags[kind], s.class_of_kind[kind] = s.shape_flags[rows[row + SHAPE]], LIVE
         if s.flags[kind] == OBSERVER:
-            if not has_room(s, rows[row + RESULT_END] - rows[row + RESULT]):
+            if not has_room(s, rows[row + END] - rows[row + BEGIN]):
                 return False
-            s.text[kind] = plant(s, rows[row + RESULT], rows[row + RESULT_END])
+            s.text[kind] = plant(s, rows[row + BEGIN], rows[row + END])
     for operation in range(first, end):
         kind = s.kind[operation]
         if s.flags[kind] == OVERWRITE:
-            s.text[kind] = walk(s, ROOT, rows[ROW * kind + VALUE], rows[ROW * kind + VALUE_END])
+            s.text[kind] = walk(s, ROOT, rows[ROW * kind + BEGIN], rows[ROW * kind + END])
     return True
 
 

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     Words = array[int]
 
 SEARCH = (search_arrays, vectors, programs, text_trie, transitions, dominance, kernel, witness, keyed, flat)
-CALLED = {"fill_in", "run_in", "insert", "all_texts"}  # from Python
+CALLED = {"fill_in", "run_in", "insert"}  # from Python
 
 Jit = Callable[[Any], Any]
 

@@ -21,10 +21,13 @@ def read_recording(
             role[operation], moved[operation] = TAKE, value[end] if status == OK else NOTHING
 
 
-def mark_empty(role: Integers, value: Integers) -> bool:
-    """Mark the takes without a value. Return false if null was put, which makes them ambiguous."""
+def mark_empty(role: Integers, value: Integers, null: int) -> bool:
+    """Give null the number 0, and mark the takes without a value. Return false if null was put."""
     for operation in range(len(role)):
-        if value[operation] == 0:
+        if value[operation] < null:
+            value[operation] += 1
+        elif value[operation] == null:
+            value[operation] = 0
             if role[operation] == PUT:
                 return False
             if role[operation] == TAKE:

@@ -15,6 +15,7 @@ is held up by all older ones, so that removing the oldest never wastes an unfini
 
 from typing import NamedTuple
 
+from splitbrain.checkers.loops.heap import KEY_SHIFT, NUMBER, count_below, pop, push
 from splitbrain.checkers.loops.search_arrays import Integers
 from splitbrain.checkers.loops.sweep import (
     EMPTY,
@@ -39,9 +40,6 @@ from splitbrain.checkers.loops.sweep import (
     role_of,
     take_key,
 )
-
-KEY_SHIFT = 32
-OPERATION = (1 << KEY_SHIFT) - 1
 
 
 class Queue(NamedTuple):
@@ -85,8 +83,8 @@ def serve(s: Sweep, queue: Queue, moment: int) -> None:
     """Place the waiting takes that nothing holds up."""
     waiting, held = queue.waiting, queue.held
     while waiting[0]:
-        key, take = waiting[1] >> KEY_SHIFT, waiting[1] & OPERATION
-        while held[0] and s.previous[s.take[s.value[held[1] & OPERATION]]] != NONE:
+        key, take = waiting[1] >> KEY_SHIFT, waiting[1] & NUMBER
+        while held[0] and s.previous[s.take[s.value[held[1] & NUMBER]]] != NONE:
             pop(held)
         if held[0] and held[1] >> KEY_SHIFT < key:
             return
@@ -119,43 +117,3 @@ def line_up(s: Sweep, departed: Integers, order: Integers, done: Integers, lined
         if not done[operation]:
             lined_up[count] = operation
             count += 1
-
-
-def push(heap: Integers, key: int, operation: int) -> None:
-    heap[0] += 1
-    item, node = key << KEY_SHIFT | operation, heap[0]
-    while node > 1 and heap[node >> 1] > item:
-        heap[node] = heap[node >> 1]
-        node >>= 1
-    heap[node] = item
-
-
-def pop(heap: Integers) -> int:
-    operation: int = heap[1] & OPERATION
-    item, node = heap[heap[0]], 1
-    heap[0] -= 1
-    while 2 * node <= heap[0]:
-        child = 2 * node
-        if child < heap[0] and heap[child + 1] < heap[child]:
-            child += 1
-        if item <= heap[child]:
-            break
-        heap[node] = heap[child]
-        node = child
-    heap[node] = item
-    return operation
-
-
-def count_below(heap: Integers, key: int) -> int:
-    """Return how many items have a smaller key, visiting only those and their children."""
-    count, node = 0, 1
-    while True:
-        if node <= heap[0] and heap[node] >> KEY_SHIFT < key:
-            count += 1
-            node *= 2
-        else:
-            while node & 1:
-                node >>= 1
-            if node == 0:
-                return count
-            node += 1

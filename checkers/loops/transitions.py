@@ -4,7 +4,7 @@ On integers, interpreted or compiled, like the kernel. The table is a hash with 
 value, ...).
 """
 
-from splitbrain.checkers.history.texts import ROW, VALUE, VALUE_END
+from splitbrain.checkers.history.texts import BEGIN, END, ROW
 from splitbrain.checkers.loops.programs import ILLEGAL_STATE, UNKNOWN_STATE, execute
 from splitbrain.checkers.loops.search_arrays import Integers, Search
 from splitbrain.checkers.loops.text_trie import UNSEEN_NODE, walk
@@ -41,7 +41,7 @@ def text_after(s: Search, kind: int, node: int) -> int:
         return text
     if node == UNSEEN_NODE:
         return UNSEEN_NODE
-    return walk(s, node, s.rows[ROW * kind + VALUE], s.rows[ROW * kind + VALUE_END])
+    return walk(s, node, s.rows[ROW * kind + BEGIN], s.rows[ROW * kind + END])
 
 
 def insert(table: Integers, keys: Integers, values: Integers) -> None:

@@ -43,6 +43,16 @@ def _unordered_queue(state, f, value):
     return [(one, state[:place] + state[place + 1 :]) for place, one in enumerate(state)] or [(None, state)]
 
 
+def _stack(state, f, value):
+    if f == "push":
+        return [(None, (*state, value))]
+    return [(state[-1], state[:-1])] if state else [(None, state)]
+
+
+def _priority_queue(state, f, value):
+    return _unordered_queue(state, f, value)[:1]
+
+
 def _counter(state, f, value):
     return [(state, state)] if f == "read" else [(None, state + value)]
 
@@ -93,6 +103,13 @@ SERVICES = {
     "set": Service((), _either("add", "read"), _set, _another_list),
     "queue": Service((), _either("enqueue", "dequeue"), _queue, _another_value),
     "unordered-queue": Service((), _either("enqueue", "dequeue"), _unordered_queue, _another_value),
+    "stack": Service((), _either("push", "pop"), _stack, _another_value),
+    "priority-queue": Service(
+        (),
+        lambda random, new: random.choice([("enqueue", 5 * new % 7), ("dequeue", None)]),
+        _priority_queue,
+        _another_value,
+    ),
     "counter": Service(
         0,
         lambda random, new: random.choice([("add", 1), ("add", random.randint(0, 3)), ("read", None)]),

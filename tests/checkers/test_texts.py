@@ -12,7 +12,7 @@ from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.engines.replay import replay
 from splitbrain.checkers.engines.search.frontier import Frontier
 from splitbrain.checkers.engines.search.text_states import FIRST_NODES, TextStates
-from splitbrain.checkers.history.texts import ROW, Texts
+from splitbrain.checkers.history.texts import BEGIN, END, ROW, Texts, encode
 from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import compiled, interpreted
@@ -33,7 +33,7 @@ def operation(f: str, text: object, call: int, back: int | None, *, key: str = "
 
 def search(history: History, loops: Loops, model: models.Model = KV) -> Frontier:
     """All keys of the history laid out for one search."""
-    texts = TextStates.of(history.columns, model, loops)
+    texts = TextStates.of(history, model, loops)
     assert texts is not None
     return Frontier(history.columns, texts, loops, by_key=True)
 
@@ -57,7 +57,7 @@ def test_all_keys_at_once_agree_with_brute_force(loops: Loops, initial: str, see
     model, said = models.get("kv", initial), {True: 0, False: 0}
     for seed in seeds:
         history = keyed_text_history(Random(seed), Random(seed).randint(1, 14), initial)
-        if TextStates.of(history.columns, model, loops) is None:
+        if TextStates.of(history, model, loops) is None:
             continue
         for part, decision in decided(history, loops, model):
             operations = [one for one in part if model.is_relevant(one)]
@@ -132,7 +132,7 @@ def test_the_trie_grows(loops: Loops) -> None:
 @pytest.mark.parametrize(("f", "text"), [("append", 1), ("put", 1), ("get", None)])
 def test_what_is_no_text_is_left_to_the_model(f: str, text: object) -> None:
     history = History.of_operations([operation("append", "a", 0, 1), operation(f, text, 2, 3)])
-    assert TextStates.of(history.columns, KV, interpreted()) is None
+    assert TextStates.of(history, KV, interpreted()) is None
     assert check(history, KV).verdict is (Verdict.INVALID if f == "get" else Verdict.VALID)
 
 
@@ -165,25 +165,10 @@ def test_a_spent_budget_says_how_far_it_got_on_each_key() -> None:
     assert both[0].progress.endswith("configurations")
 
 
-def test_the_texts_of_a_part_and_of_a_prefix_are_those_of_its_kinds() -> None:
-    for seed in range(300):
-        random = Random(seed)
-        history = keyed_text_history(random, 8)
-        places = sorted(random.sample(range(8), 4))
-        returned = [place for place, one in enumerate(history) if one.returned]
-        cut = [history.prefix(random.choice(returned))] if returned else []
-        for part in [history.part(places), *history.by_key(), *cut]:
-            assert spelled(part.columns.texts) == spelled(Texts.of(part.columns.kinds)), seed
-
-
-def spelled(texts: Texts | None) -> list[tuple[object, ...]]:
-    """The name, the status, and the texts of every kind that has any."""
-    if texts is None:
-        return []
-    found: list[tuple[object, ...]] = []
-    for begin in range(0, len(texts.rows), ROW):
-        shape, *places = texts.rows[begin : begin + ROW]
-        said, heard = [texts.blob[places[n] : places[n + 1]] if places[n] >= 0 else None for n in (0, 2)]
-        if said is not None or heard is not None:
-            found.append((texts.shapes[shape].f, texts.shapes[shape].status, said, heard))
-    return found
+def test_each_operation_finds_its_text_in_the_blob() -> None:
+    said = ["a", "é", "", "a", "\ud83d", "\ude00"]
+    texts = Texts.of([operation("put", text, n, n) for n, text in enumerate(said)], KV.reads, KV.is_relevant)
+    assert texts is not None
+    spans = [texts.rows[ROW * kind + BEGIN : ROW * kind + END + 1] for kind in texts.kind]
+    assert [texts.blob[begin:end] for begin, end in spans] == [encode(text) for text in said]
+    assert texts.kind[0] == texts.kind[3]

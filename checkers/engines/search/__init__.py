@@ -48,8 +48,8 @@ def _searched(history: History, model: Model, meter: Meter, loops: Loops, refute
 def of_texts_by_key(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute) -> Frontier | None:
     """Return one search for all keys of a history if its states are texts and there is room, or None."""
     try:
-        require_room(BYTES_OF_A_KIND * len(history.columns.kinds), meter.bytes_left)
-        texts = TextStates.of(history.columns, model, loops)
+        require_room(BYTES_OF_A_KIND * len(history), meter.bytes_left)
+        texts = TextStates.of(history, model, loops)
         if texts is None:
             return None
         return Frontier(history.columns, texts, loops, by_key=True, refute=refute, most_bytes=meter.bytes_left)
@@ -70,7 +70,7 @@ def _frontier(history: History, model: Model, meter: Meter, loops: Loops, refute
     columns, most_bytes = history.columns, meter.bytes_left
     require_room(BYTES_OF_A_KIND * len(columns.kinds), most_bytes)
     vectors = VectorStates.of(columns, model, loops) if loops.compiled else None  # interpreted, a table is faster
-    graph = vectors or TextStates.of(columns, model, loops) or graph_for(history, model, loops)
+    graph = vectors or TextStates.of(history, model, loops) or graph_for(history, model, loops)
 
     def deep() -> "DepthFirst":
         from splitbrain.checkers.engines.search.depth_first import DepthFirst

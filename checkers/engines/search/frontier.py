@@ -2,7 +2,7 @@
 
 It fills the table cells that the kernel asks for, makes room, and reads the clock. There are two kinds of passes:
 
-- a narrow pass keeps only the configurations that used the fewest crashed operations; a survivor is a linearization;
+- a narrow pass keeps only the most promising configurations; a survivor is a linearization;
 - a full pass keeps all configurations, and is exact.
 
 They alternate, each wider or longer than the last of its kind, since a history that one kind settles immediately may
@@ -47,7 +47,7 @@ BYTES_OF_A_CELL = 300  # of the table
 BYTES_OF_A_STATE = 200  # on top of the state itself
 LONG = 400  # events from which on unsatisfiable operations are looked for before the first pass
 STEPS_BETWEEN_PAUSES = 2000
-STEPS_UNTIL_RULES = 4000  # of one pass, after which rules are tried out of turn
+STEPS_UNTIL_RULES = 4000  # of one pass, beyond one for each event, after which rules are tried out of turn
 
 Refute = Callable[[int, bool], Decision | None]
 """`refute(key, closely)` looks for a quick refutation of the key at that place, without a search of the whole."""
@@ -203,9 +203,10 @@ class Frontier:
         first = steps = layout.now.steps
         within = True
         while within:
-            before, left = steps, meter.steps_left
+            before, left, key = steps, meter.steps_left, self._key
             status = layout.run(min(STEPS_BETWEEN_PAUSES, STEPS_BETWEEN_PAUSES if left is None else left))
             steps = layout.now.steps
+            first = first if key == self._key else steps
             within = meter.spend(steps - before) and meter.read_clock()
             if status in ENDS or (status == k.PAUSED and steps > layout.now.pass_limit):
                 break
@@ -213,7 +214,7 @@ class Frontier:
                 within = self._help(status, meter)
             if within and deep and self._went_deep(self._deep_turn(), meter):
                 break
-            if within and steps - first > STEPS_UNTIL_RULES and self._by_shortcut(self._key, LATER):
+            if within and steps - first > STEPS_UNTIL_RULES + layout.now.event and self._by_shortcut(self._key, LATER):
                 break
         meter.bytes -= layout.bytes + layout.bytes_beside
         return status, within or status in ENDS

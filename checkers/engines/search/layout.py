@@ -33,8 +33,12 @@ class Layout:
     def __init__(self, columns: Columns, graph: States, loops: Loops, keys: int, most_bytes: int | None) -> None:
         """Raise NoRoomError if there are not enough bytes."""
         self.graph, self.loops = graph, loops
-        count, events = len(columns.kind), len(columns.events)
-        kind, kinds = loops.view(columns.kind), len(columns.kinds)
+        count, events = len(columns.key), len(columns.events)
+        if isinstance(graph, TextStates):
+            kind, kinds = loops.view(graph.kind), count
+        else:
+            kind, kinds = loops.view(columns.kind), len(columns.kinds)
+        self.bytes_beside = BYTES_OF_A_KIND * kinds
         if isinstance(graph, StateGraph):
             kind, kinds = loops.gather(graph.kinds_of(columns), kind), len(graph.kinds)
         classes = min(2 * count - events, kinds)  # operations without a return have crashed
@@ -42,7 +46,6 @@ class Layout:
         while capacity > LEAST_CAPACITY and capacity * (CONFIGURATION_WORDS + classes) > FIRST_WORDS:
             capacity //= 2
         self._sizes = sizes = Sizes(kinds, count, events, keys, classes, min(count, SLOT_BITS), capacity)
-        self.bytes_beside = BYTES_OF_A_KIND * len(columns.kinds)
         if most_bytes is not None:
             require_room(self.bytes_beside + words(sizes) * loops.word_bytes, most_bytes)
         self._memory = loops.memory(sizes)

@@ -1,7 +1,7 @@
 """States that are texts: nodes of the trie that the search builds (`loops.text_trie`), without asking the model."""
 
 from splitbrain.checkers.engines.search.state_graph import flag
-from splitbrain.checkers.history.columns import Columns
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.texts import Texts, encode
 from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.loops import Loops
@@ -17,11 +17,9 @@ class TextStates:
 
     def __init__(self, initial: str, texts: Texts, flags: list[int], loops: Loops) -> None:
         start = encode(initial)
-        self.loops = loops
+        self.loops, self.kind = loops, texts.kind
         self.initial_text = len(texts.blob), len(texts.blob) + len(start)
-        self.flags = self.footprints = loops.filled(
-            0, 0
-        )  # as `StateGraph` has them; of each key the search finds its own
+        self.flags = self.footprints = loops.filled(0, 0)  # the search finds those of each key
         self.rows = loops.view(texts.rows)
         self.shape_flags = loops.array(flags)
         self.blob = loops.bytes_of(texts.blob + start)
@@ -29,19 +27,18 @@ class TextStates:
         self.words = loops.trie_words(self.room)
 
     @classmethod
-    def of(cls, columns: Columns, model: Model, loops: Loops) -> "TextStates | None":
+    def of(cls, history: History, model: Model, loops: Loops) -> "TextStates | None":
         """Return the states of the model in that history, or None if they are not texts."""
         if not model.appends or not isinstance(model.initial, str):
             return None
-        texts = columns.texts
+        texts = Texts.of(history.operations, model.reads, model.is_relevant)
         if texts is None:
             return None
         flags = [flag(model, shape) for shape in texts.shapes]
         known = model.reads | model.overwrites | model.appends
         if any(shape.f not in known for shape in texts.shapes):
             return None
-        found = cls(model.initial, texts, flags, loops)
-        return found if loops.search["all_texts"](found.rows, found.shape_flags) else None
+        return cls(model.initial, texts, flags, loops)
 
     def grow(self) -> None:
         """Double the room. The trie has to be built again."""
