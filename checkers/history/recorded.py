@@ -7,6 +7,7 @@ from math import nan
 from typing import TYPE_CHECKING, overload
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from splitbrain.checkers.history.columns import LazyOperations
 from splitbrain.checkers.history.operation import MISSING, NEVER, Key, Operation, Status
@@ -87,16 +88,17 @@ class RecordedOperations(LazyOperations):
                 return_index=return_index, line=r.line[call],
             )  # fmt: skip
         result, back = table.value(r.value[end]), r.time[end]
-        version = NO_VERSION if r.version is None else r.version[end]
-        return Operation(
+        one = Operation(  # with more than 15 keywords, Python would pass them in a dict, at twice the cost
             f=name, value=value, result=result, process=process, key=key, status=STATUS[status],
-            version=None if version == NO_VERSION else version,
-            actual=UNSET if r.actual is None else table.value(r.actual[end]),
             error=error, echoed=result is not None and result == value and not (r.replied and r.replied[end]),
             call_time=None if time == MISSING else time, return_time=None if back == MISSING else back,
             call_rank=call, return_rank=end, call_index=call_index, return_index=return_index, line=r.line[call],
             return_line=r.line[end],
         )  # fmt: skip
+        if r.version is None and r.actual is None:
+            return one
+        version = None if r.version is None or r.version[end] == NO_VERSION else r.version[end]
+        return replace(one, version=version, actual=UNSET if r.actual is None else table.value(r.actual[end]))
 
     @cached_property
     def return_ranks(self) -> "Integers":

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.value_table import KEPT, KIND, KIND_BITS
 
 SHAPE, BEGIN, END, ROW = range(4)  # words of the row of a kind
 
@@ -58,9 +59,10 @@ def _columns(
     """Return one operation of each shape, and the shape and the text of each operation."""
     if isinstance(operations, RecordedOperations):
         (shapes, shape), recording = operations.shapes, operations.recording
-        is_read, value, code = [one.f in reads for one in shapes], recording.table.value, recording.value
+        is_read, kept, value = [one.f in reads for one in shapes], recording.table.kept, recording.value
         rows = zip(shape, operations.calls, operations.ends, strict=True)
-        return shapes, shape, [value(code[end if is_read[its] else call]) for its, call, end in rows]
+        codes = [value[end if is_read[its] else call] for its, call, end in rows]
+        return shapes, shape, [kept[code >> KIND_BITS] if code & KIND == KEPT else None for code in codes]
     examples = {(one.f, one.status): one for one in operations}
     numbers = dict(zip(examples, count()))
     said = [one.result if one.f in reads else one.value for one in operations]
