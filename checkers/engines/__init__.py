@@ -14,11 +14,10 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import reference as wing_gong
 from splitbrain.checkers.engines import register as unique_register
-from splitbrain.checkers.engines import search
+from splitbrain.checkers.engines import replay, search
 from splitbrain.checkers.engines import versions as version_order
 from splitbrain.checkers.engines import walk as completion_order
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
-from splitbrain.checkers.engines.replay import replay
 from splitbrain.checkers.engines.search.frontier import Frontier
 from splitbrain.checkers.engines.search.shared_graphs import may_be_shared
 from splitbrain.checkers.engines.shortcuts import by_parts, by_rules
@@ -81,7 +80,7 @@ def _results(question: Question) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
         operations = list(relevant)
         order = model.likely_order(operations) if meter.read_clock() else None
-        if order is None or replay(order, operations, model, meter.part()) is not None:
+        if order is None or replay.replay(order, operations, model, meter.part()) is not None:
             return None
         place_of = {one.call_rank: place for place, one in enumerate(operations)}
         return Decision(Answer.LINEARIZED, "results", order=[place_of[one.call_rank] for one in order], replayed=True)

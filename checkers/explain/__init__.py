@@ -64,7 +64,7 @@ def explain(
     )
     window, why = _shortened(found.window, found.why, model, meter)
     found = Found(found.known_at, window, why)
-    confirmed = search(window.operations, merging_untaken(window.judge), meter.part(steps=meter.budget.steps)).answer
+    confirmed = _by_reference(window, meter.part(steps=meter.budget.steps))
     if confirmed is Answer.LINEARIZED and len(found.window.operations) < len(history):
         found = Found(_returned(history)[-1], FailingWindow(history.operations, model), "")
         confirmed = search(history.operations, model, meter.part(steps=meter.budget.steps)).answer
@@ -112,7 +112,7 @@ def as_named(
         Budget(seconds=seconds, steps=CORE_STEPS + STEPS_A_TEST_MORE * len(core), bytes=meter.budget.bytes), meter.clock
     )
     window, why = _shortened(FailingWindow(core, decision.judge or model), decision.sentence, model, allowance)
-    if search(window.operations, merging_untaken(window.judge), allowance).answer is not Answer.REFUTED:
+    if _by_reference(window, allowance) is not Answer.REFUTED:
         return None
     known_at = max(blocked.return_rank, _blocked(window).return_rank)
     if decision.engine == PUT_AND_TAKE:  # its prefix may end with a take that is not in the core
@@ -128,6 +128,10 @@ def as_named(
         shortest=len(window.operations) == 1,
         span=span,
     )
+
+
+def _by_reference(window: FailingWindow, meter: Meter) -> Answer:
+    return search(window.operations, merging_untaken(window.judge, window.operations), meter).answer
 
 
 def _shortened(window: FailingWindow, why: str, model: Model, meter: Meter) -> tuple[FailingWindow, str]:

@@ -6,12 +6,14 @@ must reach from the first return to the last call among these two and all operat
 no longer. If the remove came first, the stretch never ends. An operation that did not find the element needs a moment
 outside of the stretch.
 
-The last read of the whole set counts as a question about each element. That is exact if no update overlaps with it.
+The last read of the whole set counts as a question about each element. That is exact if nothing happens during it.
 """
 
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
 from operator import attrgetter, itemgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.phrases import did
@@ -31,13 +33,12 @@ def found_it(contains: Operation) -> bool:
     return bool(contains.result)
 
 
-@dataclass(slots=True)
-class _Element:
+class _Element(Struct):
     initially: bool
-    adds: list[Operation] = field(default_factory=list)
-    removes: list[Operation] = field(default_factory=list)
-    hits: list[Operation] = field(default_factory=list)
-    misses: list[Operation] = field(default_factory=list)
+    adds: list[Operation] = []
+    removes: list[Operation] = []
+    hits: list[Operation] = []
+    misses: list[Operation] = []
 
     @property
     def is_unique(self) -> bool:
@@ -97,10 +98,11 @@ def _reads(operations: Sequence[Operation]) -> list[Operation]:
 
 def by_elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> list[Operation] | None:
     """Return a likely order, or None if an element has none or is not unique, or there are several reads."""
-    moments = [(one.return_rank, AFTER, one) for one in _reads(operations)]
+    moments = [(one.call_rank, DURING, one) for one in _reads(operations)]
     if len(moments) > 1:
         return None
-    for element in _elements(operations, initial).values():
+    at_once = [replace(one, return_rank=one.call_rank) if one.f == "read" else one for one in operations]
+    for element in _elements(at_once, initial).values():
         placed = element.placed() if element.is_unique else None
         if placed is None:
             return None

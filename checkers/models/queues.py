@@ -1,14 +1,14 @@
 """Queues and stacks: values are put and taken. A take returns null if there is nothing to take."""
 
 from bisect import bisect
-from collections.abc import Callable, Iterable
+from collections.abc import Sequence
 from dataclasses import replace
 from numbers import Number
 from typing import Any, Final
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.models.hints import TAKES, items, put_before, value_put_or_taken
+from splitbrain.checkers.models.hints import PUTS, items, put_before, value_put_or_taken
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, frozen_initial
 
 QUEUES: Final = ("queue", "stack", "priority-queue", "unordered-queue")
@@ -55,14 +55,28 @@ def starts_empty(model: Model) -> bool:
     return model.initial == ((frozenset(), 0) if model.datatype == "unordered-queue" else ())
 
 
-def merging_untaken(model: Model) -> Model:
-    """Return the same model for a search of many values that no take returned, whose order it need not try."""
-    return replace(model, normalizer=_merge_untaken) if model.datatype in ("queue", "stack") else model
+def merging_untaken(model: Model, operations: Sequence[Operation]) -> Model:
+    """Return a model with the same verdict on these operations, which does not tell apart values that nobody got.
+
+    A search would try all their orders, and all ways in which unfinished takes can remove them.
+    """
+    if model.datatype not in QUEUES:
+        return model
+    put = {one.value for one in operations if one.f in PUTS}
+    taken = {one.result for one in operations if one.f not in PUTS}
+    if taken <= {None} and None not in put and starts_empty(model):
+        return Model(model.name, 0, _counting_step)
+
+    def merged(values: Any) -> State:  # noqa: ANN401  (a tuple)
+        return tuple([value if value in taken else UNSEEN for value in values])
+
+    return replace(model, normalizer=lambda _: merged) if model.datatype in ("queue", "stack") else model
 
 
-def _merge_untaken(operations: Iterable[Operation]) -> Callable[[Any], State]:
-    taken = {one.result for one in operations if one.f in TAKES}
-    return lambda values: tuple([value if value in taken else UNSEEN for value in values])
+def _counting_step(size: int, operation: Operation) -> State | Illegal:
+    if operation.f in PUTS:
+        return size + 1
+    return ILLEGAL if size and operation.status == "ok" else max(0, size - 1)
 
 
 def _queue_step(values: Values, operation: Operation) -> State | Illegal:

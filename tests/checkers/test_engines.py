@@ -122,6 +122,8 @@ def random_history(random: Random, size: int, names: list[str]) -> History:
         small, call = random.randint(0, 2), random.randint(0, 12)
         value = {"cas": (small, random.randint(0, 2)), "append": "ab"[small % 2], "put": "b"}.get(f, small)
         result: object = random.randint(0, 2)
+        if f == "contains":
+            result = random.random() < 0.5
         if f == "get":
             result = random.choice(["", "a", "b", "ab", "ba"])
         if f == "read" and "remove" in names:

@@ -25,6 +25,8 @@ def told(f: str, state: object, random: Random, key: object, name: str, argument
     """What a copy in that state replies."""
     if f == "dequeue":
         return state[0] if state else None  # type: ignore[index]
+    if f == "contains":
+        return argument in state  # type: ignore[operator]
     if f == "pop":
         return state[-1] if state else None  # type: ignore[index]
     if f == "get":

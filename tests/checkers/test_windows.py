@@ -199,7 +199,7 @@ def op(f: str, value: object, result: object, call: int, back: int, process: int
                 op("dequeue", None, None, 5, 6),
             ],
             4,
-            "of 2 values there, unfinished operations took 1 at most",
+            "one of 1, 2 was always there, even if unfinished operations took 1",
         ),
         (
             "stack",

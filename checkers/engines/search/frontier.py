@@ -37,7 +37,7 @@ LATER = 2  # the turn before which rules are tried, and in short histories unsat
 DEEP_FROM = 3  # the turn from which on the depth-first search gets a share:
 STEPS_PER_DEEP_STEP, CELLS_PER_DEEP_STEP = 20, 3  # one step for so many steps or new cells
 MANY_CELLS, DEEP_STEPS_PER_CELL = 10_000, 2  # with so many, states rarely repeat, and going deep is better
-HEAD_START, MOST_HEAD_START = 300, 3_000_000  # steps per event and in all; about what rules and parts would cost
+HEAD_START, MOST_HEAD_START = 150, 3_000_000  # steps per event and in all; about what the rules would cost
 COMPILED_DEEP_STEPS = 4  # for each step of the frontier, which takes about that much longer
 DEEP_SLICE = 400  # steps at once
 DEEP_SHARE = 0.25  # of the bytes left
@@ -113,7 +113,7 @@ class Frontier:
         key, turn, look = self._key, 0, 0 if len(self.columns.events) >= LONG else LATER
         if key in self._answers:
             return self._answers[key]
-        if self._goes_deep_first and self._went_deep(self._head_start(meter), meter):
+        if self._goes_deep_first and (self._went_deep(self._head_start(meter), meter) or self._by_shortcut(key, LATER)):
             return self._settle(key)
         while True:
             if (turn == look and self._never_legal()) or (turn in (LATER, DEEP_FROM) and self._by_shortcut(key, turn)):

@@ -1,0 +1,74 @@
+"""The programs of built-in models in both searches, and masks of several words."""
+
+from random import Random
+
+import pytest
+from checker_oracle import is_linearizable, object_history, register_history
+from msgspec.structs import replace
+from services import service_history
+
+from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
+from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.engines.decision import Answer
+from splitbrain.checkers.engines.replay import replay
+from splitbrain.checkers.engines.search.depth_first import DepthFirst
+from splitbrain.checkers.engines.search.frontier import Frontier
+from splitbrain.checkers.engines.search.vector_states import VectorStates
+from splitbrain.checkers.loops.search_arrays import SLOT_BITS
+from splitbrain.checkers.loops.vectors import FIRST
+
+INITIAL = {
+    "cas-register": 0,
+    "multi-register": {"x": 1},
+    "set": [1],
+    "counter": 1,
+    "queue": [1, 2],
+    "stack": [1, 2],
+    "priority-queue": [3, 1],
+}
+
+
+def history_of(name, random):
+    if name == "cas-register":
+        return register_history(random, 7)
+    return (service_history if name == "priority-queue" else object_history)(random, name, 7)
+
+
+@pytest.mark.parametrize("name", INITIAL)
+def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, loops, monkeypatch):
+    monkeypatch.setattr("splitbrain.checkers.engines.search.pool.LEAST_WORDS", 32)  # so that pools have to grow
+    for seed in range(200):
+        history, model = history_of(name, Random(seed)), models.get(name, INITIAL[name] if seed % 2 else None)
+        relevant = [one for one in history if model.is_relevant(one)]
+        states = VectorStates.of(history.columns, model, loops)
+        assert name == "multi-register" or states.state(FIRST) == model.initial
+        wide = Frontier(history.columns, states, loops).decide(Meter(Budget()))
+        deep = DepthFirst(history, model, states).go(10**6, Meter(Budget()))
+        if is_linearizable(relevant, model):
+            assert [replay(history.at(one.order), relevant, model) for one in (wide, deep)] == [None, None], seed
+        else:
+            assert wide.answer is deep.answer is Answer.REFUTED, seed
+            assert wide.core or wide.blocked == deep.blocked, seed
+
+
+@pytest.mark.parametrize("idle", [SLOT_BITS - 2, 2 * SLOT_BITS - 1])
+def test_operations_on_both_sides_of_the_end_of_a_word(idle, loops):
+    model = models.cas_register(0)
+    waiting = [Operation(f="read", result=0, process=100 + n, call_time=-1, return_time=100) for n in range(idle)]
+    for seed in range(120):
+        few = register_history(Random(seed), 8).operations
+        history = History.of_operations([*waiting, *few])
+        found = Frontier(history.columns, VectorStates.of(history.columns, model, loops), loops).decide(Meter(Budget()))
+        if is_linearizable(few, model):
+            assert replay(history.at(found.order), history.operations, model) is None, seed
+        else:
+            assert found.answer is Answer.REFUTED, seed
+
+
+def test_sets_larger_than_a_word_and_sums_larger_than_a_word(loops):
+    adds = [Operation(f="add", value=n, call_time=n, return_time=n + 1) for n in range(130)]
+    read = Operation(f="read", result=[*range(130)], call_time=200, return_time=201)
+    assert check([*adds, read], "set", engine="search").verdict is Verdict.VALID
+    assert check([*adds, replace(read, result=[*range(129)])], "set", engine="search").verdict is Verdict.INVALID
+    huge = [replace(one, value=1 << 62) for one in adds[:4]]
+    assert check([*huge, replace(read, result=0)], "counter", engine="search").verdict is Verdict.INVALID
