@@ -68,7 +68,7 @@ class _Prefix:
 
     def __init__(self, history: History, rows: Rows, end: int, meter: Meter, loops: Loops) -> None:
         self._operations, self._end, self._meter, self._loops = history.operations, end, meter, loops
-        self._discipline, self._shared, new = rows.discipline, loops.of(k), self._new
+        self._discipline, new = rows.discipline, self._new
         self._s = k.Sweep(
             loops.filled(k.REGISTERS, 0), loops.view(history.columns.events), rows.role, rows.value,
             call=new(), back=new(), previous=new(), not_before=new(), owed=new(),
@@ -76,7 +76,7 @@ class _Prefix:
         )  # fmt: skip
         self._now = self._s.now
         self._now[k.DISCIPLINE] = rows.discipline
-        self._surplus = self._run(self._shared.pair, end, new())  # a take of what was not put that often
+        self._surplus = self._run(k.pair, end, new())  # a take of what was not put that often
 
     def is_refuted(self) -> bool:
         return self._surplus != k.NONE or self._sweep(on_credit=True) != k.NONE
@@ -109,7 +109,7 @@ class _Prefix:
         while moment < end and self._now[k.STUCK] == k.NONE:
             if not self._meter.read_clock():
                 raise SpentError
-            moment = loop(self._s, *more, moment, min(end, moment + EVENTS_AT_ONCE))
+            moment = self._loops.lean(loop)(self._s, *more, moment, min(end, moment + EVENTS_AT_ONCE))
         return int(self._now[k.STUCK])
 
     def _sweep(self, *, on_credit: bool = False, leftovers: bool = True) -> int:
@@ -121,22 +121,22 @@ class _Prefix:
         now[k.SPENDER] = now[k.RIVAL] = k.NONE
         if self._discipline == k.LIFO:
             stack = stack_sweep.Stack(*(new() for _ in stack_sweep.Stack._fields))
-            return self._run(self._loops.of(stack_sweep).sweep_stack, self._end, stack)
+            return self._run(stack_sweep.sweep_stack, self._end, stack)
         queue = queue_sweep.Queue(*(new() for _ in queue_sweep.Queue._fields))
         self._departed = queue.departed
-        return self._run(self._loops.of(queue_sweep).sweep_queue, self._end, queue)
+        return self._run(queue_sweep.sweep_queue, self._end, queue)
 
     def _linearized(self) -> Decision:
         order = self._new()
-        order = order[self._shared.unlink(self._s, order) :]
+        order = order[self._loops.lean(k.unlink)(self._s, order) :]
         if self._discipline == k.FIFO:
             as_swept, order = order, self._loops.filled(len(order), 0)
-            self._loops.of(queue_sweep).line_up(self._s, self._departed, as_swept, self._new(), order)
+            self._loops.lean(queue_sweep.line_up)(self._s, self._departed, as_swept, self._new(), order)
         return Decision(Answer.LINEARIZED, PUT_AND_TAKE, order=self._loops.words(order))
 
     def _taken_too_often(self, take: int) -> Decision:
         s, found = self._s, self._new()
-        self._run(self._shared.on_value, s.back[take] + 1, s.value[take], found)
+        self._run(k.on_value, s.back[take] + 1, s.value[take], found)
         core = self._items(found)
         others = [self._operations[one] for one in core if s.role[one] == k.TAKE and one != take]
         return Decision(Answer.REFUTED, PUT_AND_TAKE, core=sorted(core), sentence=_too_often(others), blocked=take)
@@ -154,7 +154,7 @@ class _Prefix:
         s, now, chosen, passed = self._s, self._now, self._new(), self._new()
         deadline = s.back[stuck]
         now[k.NO_LEFTOVERS], now[k.COVERED_UNTIL], now[k.BEST_UNTIL] = not leftovers, now[k.SINCE], 0
-        self._run(self._shared.cover, deadline, stuck, chosen, passed)
+        self._run(k.cover, deadline, stuck, chosen, passed)
         if now[k.COVERED_UNTIL] < deadline:
             return None
         puts = self._items(chosen)
@@ -171,7 +171,7 @@ class _Prefix:
         last = max(s.back[one] for one in core if s.back[one] != NEVER)
         if last != deadline:
             sentence = f", but {did(self._operations[stuck])}{sentence}"
-        blocked = ~int(s.events[max(last, self._shared.last_return(s, deadline))])
+        blocked = ~int(s.events[max(last, self._loops.lean(k.last_return)(s, deadline))])
         return Decision(Answer.REFUTED, PUT_AND_TAKE, core=core, sentence=sentence, blocked=blocked)
 
     def _at(self, places: Iterable[int]) -> list[Operation]:

@@ -29,18 +29,18 @@ def rows_of(operations: Sequence[Operation], model: Model, loops: Loops) -> Rows
     """Return the rows, or None if something was there at the start, null was put, or a value has no priority."""
     if not starts_empty(model):
         return None
-    discipline, compiled = DISCIPLINES[model.datatype], loops.of(queue_rows)
+    discipline, mark_empty = DISCIPLINES[model.datatype], loops.lean(queue_rows.mark_empty)
     put = "push" if discipline == LIFO else "enqueue"
     values: list[State]
     if isinstance(operations, RecordedOperations):
         recording, table = operations.recording, operations.recording.table
         role, codes = loops.filled(len(operations), 0), loops.filled(len(operations), 0)
-        columns = operations.calls, operations.ends, recording.code, recording.value
-        compiled.read_recording(*map(loops.view, columns), recording.names.get(put, -1), role, codes)
+        calls, ends, code, said = map(loops.view, (operations.calls, operations.ends, recording.code, recording.value))
+        loops.lean(queue_rows.read_recording)(calls, ends, code, said, recording.names.get(put, -1), role, codes)
         if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.kept)):  # one code each
             value, _ = loops.numbered(loops.array([NOTHING]), codes)
             null, value = value[0], value[1:]
-            return Rows(discipline, role, value) if compiled.mark_empty(role, value, null) else None
+            return Rows(discipline, role, value) if mark_empty(role, value, null) else None
         values = [*map(table.value, loops.listed(codes))]
     else:
         role = loops.array([IGNORED if one.status == "fail" else PUT if one.f == put else TAKE for one in operations])
@@ -52,4 +52,4 @@ def rows_of(operations: Sequence[Operation], model: Model, loops: Loops) -> Rows
         except ModelError:  # the model will say where
             return None
     value = loops.array([*map(numbers.setdefault, values, count(1))])
-    return Rows(discipline, role, value) if compiled.mark_empty(role, value, 0) else None
+    return Rows(discipline, role, value) if mark_empty(role, value, 0) else None

@@ -54,14 +54,14 @@ def replays_compiled(order: Sequence[int], history: History, model: Model) -> bo
     if loops is None:
         return False
     from splitbrain.checkers.engines.put_and_take_rows import rows_of
-    from splitbrain.checkers.loops import queue_replay
+    from splitbrain.checkers.loops.queue_replay import is_legal, keeps_real_time
 
-    rows, run, places = rows_of(history.operations, model, loops), loops.of(queue_replay), loops.array(order)
+    rows, places = rows_of(history.operations, model, loops), loops.array(order)
     position, returned, wanted, held = (loops.filled(len(history) + 1, 0) for _ in range(4))
     return bool(
         rows
-        and run.keeps_real_time(places, loops.view(history.columns.events), rows.role, position, returned)
-        and run.is_legal(places, *rows, returned, wanted, held)
+        and loops.lean(keeps_real_time)(places, loops.view(history.columns.events), rows.role, position, returned)
+        and loops.lean(is_legal)(places, *rows, returned, wanted, held)
     )
 
 

@@ -25,7 +25,11 @@ class Loops:
     register: Functions = MappingProxyType(vars(register_kernel))
 
     def of(self, loop: Loop) -> Loop:
-        """Return a function of this package that allocates nothing."""
+        """Return a function of this package, compiled if these loops are."""
+        return loop
+
+    def lean(self, loop: Loop) -> Loop:
+        """Return the same for one that allocates nothing, and so need not count references to its arrays."""
         return loop
 
     def shared(self, values: Integers) -> MutableSequence[int]:

@@ -87,9 +87,8 @@ def _jit_search(name: str) -> Jit:
 
 
 @cache
-def _compile_alone(module: str) -> Functions:
-    """Return the functions of a module. They allocate nothing, so that counting references would only cost time."""
-    return _compile(_with_callees(sys.modules[module]), lambda _: partial(_cached, forceinline=True, _nrt=False))
+def _compile_alone(module: str, **options: bool) -> Functions:
+    return _compile(_with_callees(sys.modules[module]), lambda _: partial(_cached, **options))
 
 
 def _with_callees(module: ModuleType) -> tuple[ModuleType, ...]:
@@ -109,6 +108,9 @@ class Compiled(Loops):
 
     def of(self, loop: Loop) -> Loop:
         return cast(Loop, _compile_alone(loop.__module__)[loop.__name__])
+
+    def lean(self, loop: Loop) -> Loop:
+        return cast(Loop, _compile_alone(loop.__module__, forceinline=True, _nrt=False)[loop.__name__])
 
     def shared(self, values: Integers) -> MutableSequence[int]:
         return cast(MutableSequence[int], memoryview(values))

@@ -39,7 +39,7 @@ class DepthFirst:
             loops.view(columns.kind),
             **{name: loops.filled(len(history) + 1, 0) for name in k.Descent._fields[6:]},
         )
-        loops.of(k).link(self._d, loops.filled(len(columns.kinds), -1))
+        loops.lean(k.link)(self._d, loops.filled(len(columns.kinds), -1))
         self._d.state[0] = FIRST if vectors else 0
         self._seen = Pool([0, self._d.state[0]], loops)
         self._reached = Pool(vectors.encoding.initial if vectors else (), loops)
@@ -58,7 +58,7 @@ class DepthFirst:
                 return None
             if self._vectors:
                 most = max(1, meter.at_most(min(STEPS_AT_ONCE, end - meter.steps)))
-                descend = self._loops.of(k).descend
+                descend = self._loops.lean(k.descend)
                 meter.spend(descend(d, self._seen.words, self._vectors.rows, self._reached.words, most))
             elif (operation := k.choose(d)) >= 0:
                 k.follow(d, self._seen.words, operation, self._after(d.kind[operation], d.state[d.now[k.DEPTH]]))

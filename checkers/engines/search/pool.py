@@ -31,4 +31,4 @@ class Pool:
 
     def _move(self, size: int) -> None:
         old, self.words = self.words, self._loops.filled(size, 0)
-        self._loops.of(vectors).move(old, self.words)
+        self._loops.lean(vectors.move)(old, self.words)
