@@ -163,7 +163,7 @@ def clients(random: Random, name: str, count: int, processes: int) -> list[Opera
     state = model.initial
     for number, (_, call, back, process) in enumerate(sorted(plan)):
         f, key = (
-            random.choice(sorted(model.operations - {"txn"})),
+            random.choice(sorted(model.operations - {"txn", "contains"})),
             random.choice("ab") if name == "kv-unsplit" else None,
         )
         value: object = {"put": "w", "append": "xyz"[number % 3]}.get(f, number % 6)

@@ -113,7 +113,7 @@ class Frontier:
         key, turn, look = self._key, 0, 0 if len(self.columns.events) >= LONG else LATER
         if key in self._answers:
             return self._answers[key]
-        if self._goes_deep_first and (self._went_deep(self._head_start(meter), meter) or self._by_shortcut(key, LATER)):
+        if self._goes_deep_first and self._by_head_start(key, meter):
             return self._settle(key)
         while True:
             if (turn == look and self._never_legal()) or (turn in (LATER, DEEP_FROM) and self._by_shortcut(key, turn)):
@@ -144,9 +144,15 @@ class Frontier:
         self._answers[key] = self._settled.answer
         return self._settled.answer
 
-    def _head_start(self, meter: Meter) -> int:
+    def _by_head_start(self, key: int, meter: Meter) -> bool:
+        """Return whether going deep or the rules settle the key. Rules are preferred, since they name a core."""
         events = len(self.columns.events)
-        return meter.at_most(2 * min(HEAD_START * events, MOST_HEAD_START + SHORT * events)) // 2
+        steps = min(HEAD_START * events, MOST_HEAD_START + SHORT * events)
+        self._went_deep(meter.at_most(2 * steps) // 2, meter)  # at most half of what is left
+        found = self._settled
+        if (found is None or found.answer is Answer.REFUTED) and not self._by_shortcut(key, LATER):
+            self._settled = found
+        return self._settled is not None
 
     def _deep_turn(self) -> int:
         """Return the steps that the depth-first search is due, or 0 while they are few."""
