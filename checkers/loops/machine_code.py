@@ -9,7 +9,7 @@ import os
 import sys
 from array import array
 from collections.abc import Callable, MutableSequence
-from functools import cache, partial
+from functools import cache
 from itertools import accumulate
 from operator import mul
 from types import FunctionType, ModuleType
@@ -71,7 +71,7 @@ def _compile(modules: tuple[ModuleType, ...], jit: Callable[[str], Jit]) -> Func
     return names
 
 
-def _cached(function: Callable[..., Any], **options: bool) -> object:
+def _cached(function: Callable[..., Any], /, **options: bool) -> object:
     """Return the compiled function. Its machine code is kept on disk if numba finds a directory that it can write."""
     njit: Callable[..., Jit] = numba.njit
     try:
@@ -88,7 +88,7 @@ def _jit_search(name: str) -> Jit:
 
 @cache
 def _compile_alone(module: str, **options: bool) -> Functions:
-    return _compile(_with_callees(sys.modules[module]), lambda _: partial(_cached, **options))
+    return _compile(_with_callees(sys.modules[module]), lambda _: lambda function: _cached(function, **options))
 
 
 def _with_callees(module: ModuleType) -> tuple[ModuleType, ...]:
