@@ -22,7 +22,7 @@ from splitbrain.harness.catalogue.facts import SavedResults, SavedTest, converte
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.untrusted import BadRecord, Integer, node_files, require_file
+from splitbrain.harness.untrusted import LARGEST, BadRecord, Integer, node_files, require_file
 
 _MOST_OPERATIONS = 24
 _MOST_CONTEXT = 20
@@ -63,6 +63,10 @@ def violation_s(results: SavedResults, check: str) -> float | None:
     violation = _violation(results, check)
     verdict = violation and _verdict(violation, results.origin)
     return verdict.time_s if verdict else None
+
+
+def _seconds(time_ns: float) -> float:
+    return max(-LARGEST, min(time_ns, LARGEST)) / 1e9  # a file may have integers that no float holds
 
 
 # -- the violation -----------------------------------------------------------------------------------------------------
@@ -117,9 +121,11 @@ def _operations(run: Path, window: Sequence[_Call]) -> Iterator[Moment]:
     listed = {(one.process, one.call_time): one for one in _listed(run, test)}
     for name, one in (listed | evidence).items():
         if one.call_time is not None:
-            took = "no answer" if one.return_time is None else f"{(one.return_time - one.call_time) / 1e6:.1f} ms"
-            text = f"{short(one.text)}  ({_via(one.process, test)}{took})"
-            yield Moment(one.call_time / 1e9, "operation", text, name in evidence)
+            took = (
+                "no answer" if one.return_time is None else f"{_seconds(one.return_time - one.call_time) * 1e3:.1f} ms"
+            )
+            text = f"{short(one.text)}  ({_first_asked(one.process, test)}{took})"
+            yield Moment(_seconds(one.call_time), "operation", text, name in evidence)
 
 
 def _listed(run: Path, test: SavedTest) -> list[_Call]:
@@ -135,10 +141,9 @@ def _listed(run: Path, test: SavedTest) -> list[_Call]:
     return []
 
 
-def _via(process: Process, test: SavedTest) -> str:
-    """Name the node that the client asks first."""
+def _first_asked(process: Process, test: SavedTest) -> str:
     if isinstance(process, int) and test.concurrency and isinstance(test.nodes, list) and test.nodes:
-        return f"via {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))}, "
+        return f"asks {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))} first, "
     return ""
 
 
@@ -181,7 +186,7 @@ class _Record(msgspec.Struct, frozen=True):
     clock: str | None = None
 
     def time_s(self, origin: Origin | None) -> float:
-        return (self.time_ns - (origin.monotonic_ns if origin else 0)) / 1e9
+        return _seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
 
     def text(self) -> str | None:
         match self.kind:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import textwrap
 import threading
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -175,7 +176,8 @@ class Terminal:
         def show(text: str) -> None:
             if sys.stderr.isatty():
                 width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
-                print(f"\r{escape.terminal(text)[: width - 1]}\x1b[K", end="", file=sys.stderr, flush=True)
+                line = textwrap.shorten(escape.terminal(text), max(width - 1, _NARROW), placeholder=" ...")
+                print(f"\r{line}\x1b[K", end="", file=sys.stderr, flush=True)
 
         try:
             yield show

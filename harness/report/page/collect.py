@@ -282,7 +282,7 @@ def _setting(counts: Mapping[Any, int], test: SavedTest) -> str:
 
 def _commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
     commands = [("check again", f"splitbrain check {shell(str(directory))}")]
-    if results and results.command:
+    if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
         commands.insert(0, ("run again", results.command))
     if (directory / "artefact.json").exists():
         commands.insert(0, ("replay", replay_command(str(directory), test)))

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.run.shrink import edits
 from splitbrain.harness.run.shrink.attempt import Failure, attempt, first_leader
 from splitbrain.harness.run.shrink.original import Original
@@ -119,6 +120,8 @@ class Search:
             yield "not every fault was shown to be needed"
         if best.doubt:
             yield f"correct nodes may not pass this test: {best.doubt}"
+        if any(FAULTS[window.fault].is_triggered for window in best.test.schedule or ()):
+            yield "strikes now come at fixed times; the records that they name are those that first triggered them"
         if best.test.tuning != (recorded := self._original.test.tuning):
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
