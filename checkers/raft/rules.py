@@ -90,6 +90,8 @@ class Rules:
             node = self._cluster.replace(node, record.node)
         node.member = record.node
         self._check_memory(node, record)
+        if node.is_config_lost or node.config_index > node.saved:  # the restart may have brought back an older log
+            node.config_index, node.is_config_lost = 0, False
         node.boot, node.place = record.boot, record.place
         node.term, node.vote, node.commit = record.term, record.vote, record.commit
         node.applied = node.snapshot = record.first - 1

@@ -369,3 +369,13 @@ def test_an_entry_is_durable_in_the_snapshot_of_a_later_leader(led):
     n2.record("snapshot_save", **snapshot)
     n1.commit(2, 1)
     assert broken(led) == []
+
+
+def test_a_configuration_that_was_never_saved_may_be_lost_in_a_restart(led):
+    n1, n2, n3 = led.nodes
+    n1.append(2, 1).record("append", index=3, entry_term=1, last=3)
+    n1.record("config", index=3, config=["n1", "n2"], outgoing=["n1", "n2", "n3"])
+    n1.start(2, 1, term=1, vote="n1")
+    led.elect(n2, 2, n2, n3).append(2, 2)
+    n1.record("truncate", term=2, vote=None, index=2, last=1).append(2, 2)
+    assert broken(led) == []
