@@ -66,6 +66,8 @@ class ModelCheck(Struct, frozen=True):
             return replace(judged, hint=f"model {judged.name} ignores the versions in replies" if is_ignored else "")
         if doubt := self.reading.doubt or self._about_argument(judged.result.violation.blocked, name):
             raise ModelError(doubt)
+        if name == "queue" and self.model == AUTO:
+            return self._in_any_order(judged)
         return replace(judged, hint="; ".join(self._hints(judged.result.violation, name)))
 
     def _in_either_order(self, judged: Judged, name: str) -> Judged:
@@ -145,20 +147,28 @@ class ModelCheck(Struct, frozen=True):
         return f"{self.reading.history.where(read)}: {problem}; record a key as `key`, or confirm with --model {name}"
 
     def _hints(self, violation: Violation, name: str) -> Iterator[str]:
-        """Yield the options that may change an invalid verdict. Raises ModelError if that is too likely."""
-        history, of_jepsen = self.reading.history, self.reading.form in formats.OF_JEPSEN
-        if of_jepsen and any(_reads_nil(one, name) for one in violation.window):
+        """Yield the options that may change an invalid verdict."""
+        if self.reading.form in formats.OF_JEPSEN and any(_reads_nil(one, name) for one in violation.window):
             yield NIL_READ
         if name in MAY_BE_UNKNOWN and self.initial.is_default and _comes_first(violation):
             yield OLDER_DATA
-        if name == "queue" and self.model == AUTO and (of_jepsen or len(history) <= MOST_FOR_A_HINT):
-            allowance = self.meter.part(steps=None if of_jepsen else 10 * MOST_FOR_A_HINT, share=0.5)
-            unordered = replace(self, meter=allowance, engine="auto")._of(history, "unordered-queue").result.verdict
-            if of_jepsen and unordered is not Verdict.INVALID:  # Jepsen's own checkers of queues ask for no order
-                verdicts = f"invalid as a queue, but {unordered} as an unordered-queue"
-                raise ModelError(f"{history.source}: {verdicts}, and both fit; name one with --model")
-            if unordered is Verdict.VALID:
-                yield UNORDERED
+
+    def _in_any_order(self, as_queue: Judged) -> Judged:
+        """Return what to say of an invalid queue whose order was only guessed. Jepsen's own checkers ask for none."""
+        history, of_jepsen = self.reading.history, self.reading.form in formats.OF_JEPSEN
+        if not of_jepsen and len(history) > MOST_FOR_A_HINT:
+            return as_queue
+        allowance = self.meter.part(steps=None if of_jepsen else 10 * MOST_FOR_A_HINT, share=0.5)
+        if any(one.f == "enqueue" and one.value is None for one in history):  # which only a queue can hold
+            return as_queue
+        unordered = replace(self, meter=allowance, engine="auto")._of(history, "unordered-queue")
+        verdict = unordered.result.verdict
+        if not of_jepsen:
+            return replace(as_queue, hint=UNORDERED if verdict is Verdict.VALID else "")
+        if verdict is Verdict.INVALID:  # its window holds for both
+            return replace(unordered, name=as_queue.name)
+        verdicts = f"invalid as a queue, but {verdict} as an unordered-queue"
+        raise ModelError(f"{history.source}: {verdicts}, and both fit; name one with --model")
 
 
 def _reads_nil(one: Operation, name: str) -> bool:

@@ -210,7 +210,7 @@ def test_a_queue_may_promise_no_order(expect: Expect) -> None:
     puts = edn("enqueue", 1) + edn("enqueue", 2)
     expect(puts + edn("dequeue", reply=2), 254, "valid as an unordered-queue")
     expect(puts + edn("dequeue", reply=2), 1, options="--model queue")
-    expect(puts + edn("dequeue", reply=1) * 2, 1)
+    expect(puts + edn("dequeue", reply=2) * 2, 1, "twice")
     expect(op("enqueue", 1) + op("enqueue", 2) + op("dequeue", None, 2), 1, "--model unordered-queue")
 
 
