@@ -5,16 +5,20 @@ clock of their own.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from sys import getsizeof
+from typing import TypeVar
 
 import msgspec
 
+Item = TypeVar("Item")
 Clock = Callable[[], float]
 MONOTONIC: Clock = time.monotonic
 
 MOST_STEPS_UNREAD = 16
 SECONDS_UNREAD = 0.02
+ITEMS_UNREAD = 1 << 14
 
 
 class SpentError(Exception):
@@ -91,6 +95,15 @@ class Meter:
         if self.budget.seconds is not None:
             self._check(self.seconds)
         return self.exhausted is None
+
+    def listed(self, items: Iterable[Item]) -> list[Item] | None:
+        """Return the items, or None if there are many and time runs out while they are made."""
+        found, rest = list[Item](), iter(items)
+        while some := list(islice(rest, ITEMS_UNREAD)):
+            found += some
+            if len(some) == ITEMS_UNREAD and self.seconds_left == 0:
+                return None
+        return found
 
     def _check(self, now: float) -> None:
         if self.budget.seconds is not None and now > self.budget.seconds:

@@ -78,7 +78,7 @@ def _results(question: Question) -> Decision | None:
 
     def replayed(relevant: Sequence[Operation]) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
-        operations = list(relevant)
+        operations = meter.listed(relevant) or []
         order = model.likely_order(operations) if meter.read_clock() else None
         if order is None or replay.replay(order, operations, model, meter.part()) is not None:
             return None
@@ -87,7 +87,7 @@ def _results(question: Question) -> Decision | None:
 
     found = _on_relevant(question, replayed)
     is_search_sooner = model.datatype and question.loops.compiled and len(history) <= SEARCHED_BEFORE_RULES
-    return found if found or is_search_sooner else by_rules(history, model)
+    return found if found or is_search_sooner else by_rules(history, model, meter)
 
 
 def _search(question: Question) -> Decision:
@@ -163,7 +163,7 @@ def refuted(history: History, model: Model, meter: Meter, closely: bool) -> Deci
         found = _put_and_take(question)
         return found if found and found.answer is Answer.REFUTED else None
     if not closely:
-        return by_rules(history, model)
+        return by_rules(history, model, meter)
 
     def decide_part(part: History, judge: Model) -> Decision:
         allowance = meter.part(steps=meter.at_most(STEPS_PER_PART))

@@ -32,14 +32,15 @@ UNSATISFIABLE = ", which is illegal in every state that any order of the operati
 Decide = Callable[[History, Model], Decision]
 
 
-def by_rules(history: History, model: Model) -> Decision | None:
+def by_rules(history: History, model: Model, meter: Meter) -> Decision | None:
     """Return a refutation if the rules of the model name operations that contradict each other, or None."""
-    if model.find_anomaly is None:
+    if model.find_anomaly is None or (operations := meter.listed(history)) is None:
         return None
-    found = model.find_anomaly([one for one in history if model.is_relevant(one)])
+    found = model.find_anomaly([one for one in operations if model.is_relevant(one)])
     if found is None:
         return None
-    core = [history.place_of(one) for one in found.core]
+    calls = [one.call_rank for one in operations]
+    core = [bisect_left(calls, one.call_rank) for one in found.core]
     blocked = history.place_of(found.blocked)
     return Decision(
         Answer.REFUTED,

@@ -209,7 +209,7 @@ def _by_rule(history: History, blocked: int, decision: Decision, refuted: Refute
             return None
         window = reduced_freely(shown.part(sorted(decision.core)), refuted.under(model.with_gaps))
         return Found(blocked, window, _by_versions(window, model))
-    anomaly = model.find_anomaly and model.find_anomaly(shown.operations)
+    anomaly = model.find_anomaly and model.find_anomaly(refuted.effort.listed(shown) or ())
     if not anomaly:
         return None
     known_at, anomaly = _as_known(history, blocked, anomaly, model, refuted.effort)

@@ -85,6 +85,11 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
     assert results[-1].verdict == "invalid"
 
 
+def test_a_long_history_is_not_listed_past_the_limit() -> None:
+    assert Meter(Budget(seconds=2), count().__next__).listed(count()) is None
+    assert Meter(Budget()).listed(range(40_000)) == list(range(40_000))
+
+
 def test_the_time_limit_ends_what_never_reads_the_clock(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")  # to open it waits for a writer
     ended = run(tmp_path / "pipe", "--time-limit", 0.01)
