@@ -351,3 +351,9 @@ def test_whatever_a_cluster_says_there_is_a_completion_and_fail_is_never_said_of
         assert completion.type in ("ok", "info")
     if completion.type == "ok":
         assert any(step == OTHER or isinstance(step, bytes | dict) for step in used)
+
+
+def test_time_runs_out_although_nodes_that_name_each_other_answer_in_no_time():
+    script = Script([LOST_LEADERSHIP, *[redirect("n1"), redirect("n2")] * 1000, OK])
+    script.sleep = lambda seconds: script.loop.sleep(0 if seconds == 0.001 else seconds)
+    assert carry_out(script, operation("write"))[0].type == "info"
