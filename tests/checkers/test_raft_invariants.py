@@ -373,7 +373,7 @@ def test_an_entry_is_durable_in_the_snapshot_of_a_later_leader(led):
 
 def test_a_configuration_that_was_never_saved_may_be_lost_in_a_restart(led):
     n1, n2, n3 = led.nodes
-    n1.append(2, 1).record("append", index=3, entry_term=1, last=3)
+    n1.append(2, 1).record("append", index=3, entry_term=1, last=3, hash=3)
     n1.record("config", index=3, config=["n1", "n2"], outgoing=["n1", "n2", "n3"])
     n1.start(2, 1, term=1, vote="n1")
     led.elect(n2, 2, n2, n3).append(2, 2)
