@@ -27,7 +27,10 @@ BROKEN += ("--mutant", "C1")
 """Axes of runs that are mostly invalid."""
 
 SEEN_BROKEN = 5
-"""A seed under which `BROKEN` is invalid, as it is under the next."""
+"""A seed under which `BROKEN` is invalid."""
+
+BROKEN_TWICE = (*BROKEN, "--concurrency", "2n,10", "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}")
+"""Two runs that fail in the same way, since five nodes have ten clients in both cells."""
 
 
 class Rows:

@@ -13,7 +13,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from night import BROKEN, SEEN_BROKEN, SHORT, started, summary, the_campaign
+from night import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, started, summary, the_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.catalogue.run_files import load_row
 from waiting import eventually
@@ -60,8 +60,7 @@ def test_it_ends_with_one_object_that_says_everything(splitbrain, tmp_path):
 
 def test_a_failure_is_one_row_with_everything_kept_and_the_command_is_called_once(splitbrain, tmp_path):
     hook = 'echo "$SPLITBRAIN_SEED $SPLITBRAIN_VERDICT $SPLITBRAIN_SIGNATURE $SPLITBRAIN_ARTEFACT" >> told; exit 7'
-    seeds = f"{SEEN_BROKEN}..{SEEN_BROKEN + 1}"
-    code, out, err = splitbrain("campaign", *BROKEN, "--seeds", seeds, "--on-failure", hook)
+    code, out, err = splitbrain("campaign", *BROKEN_TWICE, "--on-failure", hook)
     campaign = the_campaign(tmp_path / "store")
     assert code == 1
     assert err.count("--on-failure: exit code 7") == 1, "which changes nothing"

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
-from night import BROKEN, SEEN_BROKEN, SHORT, STALE, Rows, figures, summary
+from night import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, figures, summary
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline, read
 from splitbrain.harness.campaign.compare import compare
@@ -212,7 +212,7 @@ def test_no_line_can_end_the_block_that_it_is_in():
 @pytest.fixture
 def broken(campaign_of):
     """Return a campaign in which every run shows one bug."""
-    return campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN + 1}")
+    return campaign_of(*BROKEN_TWICE)
 
 
 @pytest.fixture
@@ -249,7 +249,8 @@ def test_a_baseline_is_written_accepted_and_said(splitbrain, broken):
 
 
 def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(splitbrain, broken, tmp_path):
-    old = [AcceptedFailure(STALE, "issue 7"), AcceptedFailure(Signature("recovery", "liveness"), "issue 8")]
+    first = Signature(**json.loads(next(broken.glob("0*/row.json")).read_text())["signature"])
+    old = [AcceptedFailure(first, "issue 7"), AcceptedFailure(Signature("recovery", "liveness"), "issue 8")]
     (tmp_path / "known.json").write_bytes(msgspec.json.encode(Baseline(1, old)))
     code, _, err = splitbrain("gate", broken, "--baseline", "known.json", "--write-baseline", "new.json")
     assert code == 2
