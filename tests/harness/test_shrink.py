@@ -26,6 +26,7 @@ from splitbrain.harness.run.shrink.search import Search
 from splitbrain.harness.run.shrink.simulators import Simulators
 from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.store import save
+from splitbrain.harness.test import validated
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 
@@ -156,6 +157,14 @@ def test_faults_and_clients_follow_their_nodes_into_a_smaller_cluster():
     assert [one.resolved for one in small.schedule] == [{"nodes": ["n1"], "drops": {"n1": ["n2"]}}, None]
     assert small.nodes[small.operations[0].client % 3] == "n1"
     assert next(edits.fewer_faults(small)).nemesis == ()
+
+
+def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):
+    run = simulate(seed=1, nodes=3, nemesis="clock,restart", interval=1, time_limit=2, rate=10)
+    short = edits.rebuilt(edits.spelled_out(run.test, run.schedule, run.operations), run.schedule, 500 * MS)
+    again = run_case(validated(short), tmp_path)
+    closing = [(one.fault, one.asked) for one in again.schedule if edits.is_closing(one, 500 * MS)]
+    assert closing == [(one.fault, one.asked) for one in run.schedule[-2:]]
 
 
 def test_a_timeline_leads_up_to_the_violation(failed):

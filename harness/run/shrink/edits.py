@@ -27,21 +27,26 @@ def limit_ns(test: Test) -> int:
     return round(test.time_limit_s * 1e9)
 
 
+def is_closing(window: FaultWindow, end_ns: int) -> bool:
+    """Return whether it is what its fault does once more after the cluster has recovered."""
+    return window.begin_ns >= end_ns and window.asked == FAULTS[window.fault].closing
+
+
 def rebuilt(test: Test, windows: Iterable[FaultWindow], end_ns: int | None = None) -> Test:
     """Return the test with these faults, up to that end. What lasts longer ends with the run."""
     end_ns = limit_ns(test) if end_ns is None else max(end_ns, MS)
-    schedule = [
-        FaultWindow(
-            one.fault,
-            end_ns if one.lasting else one.begin_ns,
-            None if one.lasting or one.end_ns is None or one.end_ns >= end_ns else max(one.end_ns, one.begin_ns + 1),
-            one.asked,
-            one.resolved,
-            one.lasting,
-        )
-        for one in windows
-        if one.lasting or one.begin_ns < end_ns
-    ]
+    schedule: list[FaultWindow] = []
+    closing: set[str] = set()
+    for one in sorted(windows, key=attrgetter("begin_ns"), reverse=True):
+        if one.lasting:
+            schedule.append(replace(one, begin_ns=end_ns, end_ns=None, overtime_ns=0))
+        elif is_closing(one, max(end_ns, limit_ns(test))):
+            closing.add(one.fault)
+            schedule.append(replace(one, begin_ns=end_ns + MS, end_ns=None, overtime_ns=0))
+        elif one.begin_ns < end_ns:
+            until_ns = end_ns if one.end_ns is None else min(max(one.end_ns, one.begin_ns + 1), end_ns)
+            is_open = until_ns == end_ns and one.fault not in closing  # faults of one kind must not overlap
+            schedule.append(replace(one, end_ns=None if is_open else until_ns, overtime_ns=0))
     operations = test.operations and tuple(one for one in test.operations if one.time_ns < end_ns)
     bare = replace(test, nemesis=(), operations=operations, time_limit_s=end_ns / 1e9)
     return with_schedule(bare, tuple(sorted(schedule, key=attrgetter("begin_ns"))))
@@ -211,4 +216,4 @@ def _retimed(test: Test, moved: Callable[[int], int]) -> Test:
         replace(one, begin_ns=moved(one.begin_ns), end_ns=one.end_ns and moved(one.end_ns))
         for one in test.schedule or ()
     ]
-    return rebuilt(replace(test, operations=operations), windows, moved(limit_ns(test)))
+    return rebuilt(replace(test, operations=operations, time_limit_s=max(moved(limit_ns(test)), MS) / 1e9), windows)
