@@ -30,7 +30,7 @@ _IN_A_ROW = 0.5
 
 
 class Ambush:
-    """The strikes of a run that begins now. One that is in force at the time limit is left to the end of the run."""
+    """The strikes of a run that begins now. One that is unproved at the time limit is left to the end of the run."""
 
     def __init__(self, environment: FaultActions, nemesis: Nemesis, random: Random, limit_s: float) -> None:
         self._environment = environment
@@ -92,10 +92,12 @@ class Ambush:
                 await self._nemesis.stop(window.fault)
 
     async def _stop_after(self, name: str, seconds: float) -> None:
-        while await self._sleep(seconds):
+        # Before the time limit: the run may go on until another fault is proved, which this one may prevent.
+        due_ns = max(self._environment.now_ns() + 1, min(self._after_ns(seconds), self._run.end_ns - 1))
+        while await self._sleep_until(due_ns):
             if not isinstance((await self._nemesis.stop(name, only_if_proved=True)).value, Continued):
                 return
-            seconds = _RETRY_S
+            due_ns = self._after_ns(_RETRY_S)
 
     async def _sleep(self, seconds: float) -> bool:
         return await self._sleep_until(self._after_ns(seconds))

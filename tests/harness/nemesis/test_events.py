@@ -72,6 +72,12 @@ def test_without_traces_it_is_skipped_with_all_and_refused_if_named():
         possible(parse_nemesis("events", 1), set(Capability), "local", has_trace=False)
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_strikes_end_within_the_time_limit(seed):
+    run = simulate(seed=seed, **{**SMALL, "time_limit": 2, "interval": 0.01}, nemesis="events:pause:commit")
+    assert max(window.end_ns for window in run.schedule) < 2e9
+
+
 def test_a_strike_of_a_schedule_can_be_aimed_anew():
     first, *_ = simulate(seed=1, **SMALL, nemesis="events:pause:commit").schedule
     (row,) = strikes(simulate(seed=2, **SMALL, schedule=[replace(first, resolved=None)]))
