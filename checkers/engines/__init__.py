@@ -1,25 +1,21 @@
 """The engines, and the order in which they are asked.
 
 Each engine has one entry point, which returns a decision or None if it cannot decide. None of them is taken at its
-word: see `checkers.linearizable`.
+word: see `checkers.linearizable`. The larger ones are imported when they are asked, so that a small check starts fast.
 """
 
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.engines import reference as wing_gong
 from splitbrain.checkers.engines import register as unique_register
-from splitbrain.checkers.engines import replay, search
-from splitbrain.checkers.engines import versions as version_order
+from splitbrain.checkers.engines import replay
 from splitbrain.checkers.engines import walk as completion_order
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
-from splitbrain.checkers.engines.search.frontier import Frontier
-from splitbrain.checkers.engines.search.shared_graphs import may_be_shared
 from splitbrain.checkers.engines.shortcuts import by_parts, by_rules
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
@@ -29,6 +25,9 @@ from splitbrain.checkers.loops.compiled import loops_for
 from splitbrain.checkers.models import Model, NotApplicableError
 from splitbrain.checkers.models.guard import is_ours
 from splitbrain.checkers.models.queues import QUEUES
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.engines.search.frontier import Frontier
 
 STEPS_PER_PART = 5_000
 SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
@@ -59,7 +58,9 @@ def _walk(question: Question) -> Decision | None:
 
 
 def _versions(question: Question) -> Decision | None:
-    return _on_relevant(question, lambda operations: version_order.decide(operations, question.model, question.loops))
+    from splitbrain.checkers.engines import versions
+
+    return _on_relevant(question, lambda operations: versions.decide(operations, question.model, question.loops))
 
 
 def _register(question: Question) -> Decision | None:
@@ -91,18 +92,22 @@ def _results(question: Question) -> Decision | None:
 
 
 def _search(question: Question) -> Decision:
+    from splitbrain.checkers.engines import search
+
     history, model, meter, loops, is_part = question
     refute = None if is_part else lambda _, closely: refuted(history, model, meter, closely)
     return search.decide(history, model, meter, loops, refute)
 
 
 def _reference(question: Question) -> Decision | None:
-    return _on_relevant(question, lambda operations: wing_gong.search(operations, question.model, question.meter))
+    from splitbrain.checkers.engines import reference
+
+    return _on_relevant(question, lambda operations: reference.search(operations, question.model, question.meter))
 
 
 def _search_is_slower(question: Question) -> bool:
     """Return whether the search would have to load its loops, or to ask the model about states anew."""
-    return not (question.loops.compiled and may_be_shared(question.model))
+    return not (question.loops.compiled and question.model.normalizer is None)
 
 
 def _is_queue(question: Question) -> bool:
@@ -183,7 +188,7 @@ class KeyDecisions:
         self._history, self._model, self._engine, self._meter, self._load = history, model, engine, meter, load
         self._frontier = self._common_search()
 
-    def _common_search(self) -> Frontier | None:
+    def _common_search(self) -> "Frontier | None":
         """Return one compiled search for all keys, if that is the first engine to ask."""
         history, model, meter = self._history, self._model, self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
@@ -194,6 +199,8 @@ class KeyDecisions:
         loops = loops_for(len(history), self._load)
         if not loops.compiled:
             return None
+        from splitbrain.checkers.engines import search
+
         parts: list[History] = []
 
         def refute(key: int, closely: bool) -> Decision | None:

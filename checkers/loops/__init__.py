@@ -6,10 +6,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from splitbrain.checkers.loops import register_kernel, transitions
-from splitbrain.checkers.loops.memory import Memory
 from splitbrain.checkers.loops.search_arrays import TRIE_WORDS, Integers, Sizes, Trie
 
 if TYPE_CHECKING:
+    from splitbrain.checkers.loops.memory import Memory
+
     Words = array[int]
 
 Functions = Mapping[str, Callable[..., Any]]
@@ -37,8 +38,10 @@ class Loops:
         same: list[int] = values
         return same
 
-    def memory(self, sizes: Sizes) -> Memory:
+    def memory(self, sizes: Sizes) -> "Memory":
         """Return the memory for a search."""
+        from splitbrain.checkers.loops.memory import Memory
+
         return Memory(sizes)
 
     def trie_words(self, nodes: int) -> Integers:

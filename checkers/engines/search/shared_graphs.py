@@ -17,7 +17,7 @@ MOST_SHARED = 20_000  # kinds and states above which a graph is not kept
 
 def graph_for(history: History, model: Model, loops: Loops) -> StateGraph:
     """Return the graph for a search of this history, shared with other histories of the model if possible."""
-    if not may_be_shared(model) or len(history.columns.kinds) > MOST_SHARED:
+    if model.normalizer is not None or len(history.columns.kinds) > MOST_SHARED:
         return StateGraph(model, loops, history)
     initial = exact_key(model.initial)
     shared = _kept.graph(model, initial, loops)
@@ -29,11 +29,6 @@ def graph_for(history: History, model: Model, loops: Loops) -> StateGraph:
 def forget() -> None:
     """Drop all graphs of this thread."""
     _kept.graph.cache_clear()
-
-
-def may_be_shared(model: Model) -> bool:
-    """Return whether the transitions found for one history are valid for all."""
-    return model.normalizer is None
 
 
 def _explored(model: Model, initial: object, loops: Loops) -> StateGraph:
