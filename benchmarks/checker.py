@@ -50,7 +50,7 @@ from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.loops.compiled import compiled
 from splitbrain.checkers.loops.register_kernel import NEVER
 
-REPEATS = 5
+REPEATS = 3
 TIMEOUT_S = 10
 BUDGET = Budget(seconds=TIMEOUT_S)
 ENOUGH_S = 0.1  # spent on one history, after which it is not repeated
@@ -106,7 +106,7 @@ def five() -> Row:
 
 
 def objects() -> Row:
-    """Measure five valid histories of each model whose values repeat, so that it has to be searched."""
+    """Measure three valid histories of each model whose values repeat, so that it has to be searched."""
     makers = {
         "multi-register": (partial(a_multi_register, registers=5, values=5), 1000, 10),
         "set": (partial(a_set, elements=10), 1000, 10),
@@ -120,7 +120,7 @@ def objects() -> Row:
         make, count, clients = makers[model]
         return as_read(simulated(random, make(random), count, clients))
 
-    return {one: compared([(f"seed {seed}", made(one, Random(seed)), one) for seed in range(5)]) for one in makers}
+    return {one: compared([(f"seed {seed}", made(one, Random(seed)), one) for seed in range(3)]) for one in makers}
 
 
 def crowded() -> Row:
