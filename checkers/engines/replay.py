@@ -1,6 +1,7 @@
 """Replay a witness: what every valid verdict has passed. Shares no reasoning with any engine."""
 
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import History
@@ -67,7 +68,7 @@ def replays_compiled(order: Sequence[int], history: History, model: Model) -> bo
 
 def _missing(operations: Sequence[Operation], placed: bytearray) -> Operation | None:
     """Return the first operation that returned and is not placed."""
-    ranks: Iterable[tuple[int, int]] = ((one.call_rank, one.return_rank) for one in operations)
+    ranks: Iterable[tuple[int, int]] = map(attrgetter("call_rank", "return_rank"), operations)
     if isinstance(operations, RecordedOperations):
         ranks = zip(operations.calls, operations.return_ranks, strict=True)
     known = len(placed)

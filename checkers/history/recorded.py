@@ -90,15 +90,16 @@ class RecordedOperations(LazyOperations):
         result, back = table.value(r.value[end]), r.time[end]
         one = Operation(  # with more than 15 keywords, Python would pass them in a dict, at twice the cost
             f=name, value=value, result=result, process=process, key=key, status=STATUS[status],
-            error=error, echoed=result is not None and result == value and not (r.replied and r.replied[end]),
+            echoed=result is not None and result == value and not (r.replied and r.replied[end]),
             call_time=None if time == MISSING else time, return_time=None if back == MISSING else back,
             call_rank=call, return_rank=end, call_index=call_index, return_index=return_index, line=r.line[call],
             return_line=r.line[end],
         )  # fmt: skip
-        if r.version is None and r.actual is None:
+        if r.version is None and r.actual is None and error is None:
             return one
         version = None if r.version is None or r.version[end] == NO_VERSION else r.version[end]
-        return replace(one, version=version, actual=UNSET if r.actual is None else table.value(r.actual[end]))
+        actual = UNSET if r.actual is None else table.value(r.actual[end])
+        return replace(one, version=version, actual=actual, error=error)
 
     @cached_property
     def return_ranks(self) -> "Integers":
