@@ -1,10 +1,11 @@
-// The peer of checker.py. In a checkout of Porcupine: go build -o driver path/to/porcupine_driver.go
+// The peer of checker.py. In a checkout of Porcupine, with Go 1.24: go build -o driver path/to/porcupine_driver.go
 //
 // It reads one history per line, and answers each with the verdict and the least processor time of some repetitions.
 package main
 
 import (
 	"encoding/json"
+	"hash/maphash"
 	"io"
 	"log"
 	"math"
@@ -50,7 +51,9 @@ type question struct {
 }
 
 func model[S comparable](initial S, step func(S, *operation) (bool, S)) porcupine.Model {
+	seed := maphash.MakeSeed()
 	return porcupine.Model{
+		Hash: func(state any) uint64 { return maphash.Comparable(seed, state.(S)) },
 		Init: func() any { return initial },
 		Step: func(state, input, _ any) (bool, any) { return step(state.(S), input.(*operation)) },
 	}

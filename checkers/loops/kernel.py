@@ -5,8 +5,7 @@ numba compiles for arrays (`checkers.loops.machine_code`), so that it uses only 
 
 A configuration is a state, the open operations that are discharged (need not take place any more), those that took
 place visibly, and how many crashed operations of each class were used. Operations take place as late as possible (Lowe
-2017): at a return, if the returning operation or one that it depends on needs them. These rules keep the set small;
-docs/checking.md has measurements:
+2017): at a return, if the returning operation or one that it depends on needs them. These rules keep the set small:
 
 - a read-only operation is discharged as soon as a configuration agrees with it, and never branched on;
 - an overwrite discharges all open overwrites, as if they had come just before it; they can still be used until they
