@@ -100,32 +100,35 @@ def snapshot(data: Path, count: int) -> dict[str, object]:
     wal = Wal(files, "n1", cluster="n1,n2,n3")
     state = State(0, {f"user:{number}": ("v" * 64, 1) for number in range(count)})
     wal.sync_target(Snapshot(1, 1, Configuration(("n1",)), state))()
+    due = 20_000
+    wal.append(HardState(1), [Entry(1, index, b"") for index in range(1, due - 20)])
     wal.close()
     files.close()
 
-    async def write_times_s() -> list[float]:
+    async def write_times_s() -> list[tuple[float, float]]:
+        """Return how long each write took, and the node's CPU time meanwhile, which other load hardly changes."""
         times_s = []
         async with Client({"n1": cluster.addresses["n1"]}, timeout_s=60, attempt_s=60) as client:
             status = await client.status("n1")
             while status.snapshot == 1:
-                start = time.perf_counter()
+                start, start_cpu = time.perf_counter(), cluster.cpu_s()
                 await client.write("x", 1)
                 status = await client.status("n1")
                 if status.applied > due:
-                    times_s.append(time.perf_counter() - start)
+                    times_s.append((time.perf_counter() - start, cluster.cpu_s() - start_cpu))
         return times_s
 
-    due = 3000
     cluster = raft_cluster(data, ("--snapshot-entries", str(due)))
     cluster.commands = {"n1": cluster.commands["n1"]}
     with running(cluster):
         cluster.leader(timeout_s=120)
-        times_s = asyncio.run(write_times_s())
+        times_s, cpu_times_s = zip(*asyncio.run(write_times_s()), strict=True)
     return {
         "registers": count,
         "snapshot_s": round(sum(times_s), 2),
         "writes_meanwhile": len(times_s),
         "slowest_write_ms": round(1000 * max(times_s)),
+        "slowest_write_cpu_ms": round(1000 * max(cpu_times_s)),
     }
 
 
