@@ -167,6 +167,14 @@ def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):
     assert closing == [(one.fault, one.asked) for one in run.schedule[-2:]]
 
 
+def test_lasting_faults_keep_their_order():
+    kill = FaultWindow("kill", 2 * MS, None, {"target": "leader"}, lasting=True)
+    cut = FaultWindow("partition", MS, None, {"shape": "one"}, lasting=True)
+    test = edits.rebuilt(define_case(seed=1), [cut, kill])
+    assert [window.fault for window in test.schedule] == ["partition", "kill"]
+    assert edits.rebuilt(test, test.schedule) == test
+
+
 def test_a_timeline_leads_up_to_the_violation(failed):
     moments = timeline(failed.directory)
     window = failed.results.checks["linearizable"].violation.window

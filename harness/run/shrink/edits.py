@@ -37,16 +37,16 @@ def rebuilt(test: Test, windows: Iterable[FaultWindow], end_ns: int | None = Non
     end_ns = limit_ns(test) if end_ns is None else max(end_ns, MS)
     schedule: list[FaultWindow] = []
     closing: set[str] = set()
-    for one in sorted(windows, key=attrgetter("begin_ns"), reverse=True):
+    for one in sorted(windows, key=attrgetter("begin_ns"))[::-1]:
         if one.lasting:
-            schedule.append(replace(one, begin_ns=end_ns, end_ns=None, overtime_ns=0))
+            schedule.insert(0, replace(one, begin_ns=end_ns, end_ns=None, overtime_ns=0))
         elif is_closing(one, max(end_ns, limit_ns(test))):
             closing.add(one.fault)
-            schedule.append(replace(one, begin_ns=end_ns + MS, end_ns=None, overtime_ns=0))
+            schedule.insert(0, replace(one, begin_ns=end_ns + MS, end_ns=None, overtime_ns=0))
         elif one.begin_ns < end_ns:
             until_ns = end_ns if one.end_ns is None else min(max(one.end_ns, one.begin_ns + 1), end_ns)
             is_open = until_ns == end_ns and one.fault not in closing  # faults of one kind must not overlap
-            schedule.append(replace(one, end_ns=None if is_open else until_ns, overtime_ns=0))
+            schedule.insert(0, replace(one, end_ns=None if is_open else until_ns, overtime_ns=0))
     operations = test.operations and tuple(one for one in test.operations if one.time_ns < end_ns)
     bare = replace(test, nemesis=(), operations=operations, time_limit_s=end_ns / 1e9)
     return with_schedule(bare, tuple(sorted(schedule, key=attrgetter("begin_ns"))))
