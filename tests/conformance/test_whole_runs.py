@@ -60,11 +60,12 @@ def started(words: list[str]) -> Iterator[subprocess.Popen[str]]:
 
 
 def cut_in_force(store: Path) -> bool:
-    """Return whether a partition is in force according to the history."""
+    """Return whether a partition is in force according to the history, and there is something to check."""
     history = store / "current" / "history.jsonl"
     lines = history.read_text().splitlines() if history.exists() else []
     partitions = [re.search('"(start|stop)-partition"', line) for line in lines]
-    return [match[1] for match in partitions if match][-2:] == ["start", "start"]
+    is_served = any('"type":"ok"' in line for line in lines[:-1])  # the last line may not be whole
+    return is_served and [match[1] for match in partitions if match][-2:] == ["start", "start"]
 
 
 def things_of(process: subprocess.Popen[str]) -> list[str]:

@@ -108,7 +108,7 @@ def test_a_closed_descriptor_is_not_taken_by_a_file_of_the_run(place: Path) -> N
 
 @pytest.mark.parametrize("locale", sweep(["C", "POSIX", "C.UTF-8"], few=1))
 def test_text_that_the_locale_cannot_say_is_escaped(place: Path, locale: str) -> None:
-    (place / "ümlaut.jsonl").write_text((place / "bad.jsonl").read_text().replace('"value":2', '"value":"é☃"'))
+    (place / "ümlaut.jsonl").write_text(BAD.replace('"value":1', '"value":"a"').replace('"value":2', '"value":"é☃"'))
     variables = f"LC_ALL={locale} PYTHONUTF8=0 PYTHONCOERCECLOCALE=0"
     command = shlex.join([sys.executable, "-P", "-m", "splitbrain", "check", "ümlaut.jsonl", "--graph", "why.svg"])
     for json_option in ("", "--json"):

@@ -42,7 +42,7 @@ def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
         [
             "*AssertionError: invalid: not linearizable. Key *: process *",
             "*shortest failing window of key *",
-            "*> *read *",
+            "* > * .. * -> *",
             "*- splitbrain -*",
             "run directory  *",
             "artefact       *artefact.json",
