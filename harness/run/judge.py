@@ -135,7 +135,7 @@ def judge(
         **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         "recovery": _recovery(test, findings, events),
         **({"exits": _exits(exits)} if findings.exits is not None else {}),
-        "nemesis": _nemesis(names, faults),
+        "nemesis": _nemesis(names, faults, {spec.name for spec in test.nemesis if spec.named}),
         "stats": _stats(test, events, findings.blocking),
     }
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
@@ -309,10 +309,11 @@ def competition(events: Sequence[Event], reads: Collection[str]) -> tuple[int, i
     return len(answered) // 2, pairs
 
 
-def _nemesis(names: Sequence[str], faults: Sequence[FaultRow]) -> Check:
+def _nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection[str]) -> Check:
     """Check that each kind of fault took place, and that there is evidence of every single one.
 
-    Otherwise the run is inconclusive, which is `unknown`.
+    Otherwise the run is inconclusive, which is `unknown`. So it is if no fault counts, or none of a kind that was
+    `named`. With `all`, kinds come so close together that one may well fall into the outage of another.
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
@@ -323,7 +324,7 @@ def _nemesis(names: Sequence[str], faults: Sequence[FaultRow]) -> Check:
         return Check(Verdict.VALID, "no faults were requested")
     unanswered = Counter(row.fault for row in faults if row.unanswered)
     counts -= unanswered
-    if missing := [name for name in names if not counts[name]]:
+    if missing := [name for name in names if not counts[name] and (name in named or not counts)]:
         kinds = " or ".join(missing)
         return Check(Verdict.UNKNOWN, f"inconclusive: nothing was answered during or around any {kinds}")
     took_place = ", ".join(f"{counts[name]} x {name}" for name in names)

@@ -294,6 +294,15 @@ def test_a_fault_of_a_cluster_that_answers_nobody_does_not_count(kills_s, expect
     assert results.checks["nemesis"].reason.endswith(words)
 
 
+@pytest.mark.parametrize(("named", "expected"), [(True, Verdict.UNKNOWN), (False, Verdict.VALID)])
+def test_a_kind_that_came_with_all_may_fall_into_an_outage(named, expected):
+    pause = [(process, type_, "start-pause", key, value) for process, type_, _, key, value in KILL]
+    made = events(*WRITE, *KILL, *pause)
+    made[-2:] = [structs.replace(event, time=50 * 10**9) for event in made[-2:]]
+    specs = tuple(NemesisSpec(name, {}, 5.0, named=named) for name in ("kill", "pause"))
+    assert judge(structs.replace(a_test(), nemesis=specs), SERVED, made, 1).verdict == expected
+
+
 def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
     results = judge(a_test("kill"), Findings(unserved=[1]), events(*KILL, *WRITE), 1)
     assert results.verdict == Verdict.UNKNOWN
