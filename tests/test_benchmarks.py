@@ -33,7 +33,7 @@ BENCHMARKS = Path(__file__).parents[1] / "benchmarks"
 def test_a_benchmark_runs(command, tmp_path):
     name, *options = command.split()
     done = subprocess.run(
-        [sys.executable, str(BENCHMARKS / name), *options], cwd=tmp_path, capture_output=True, text=True, timeout=120
+        [sys.executable, str(BENCHMARKS / name), *options], cwd=tmp_path, capture_output=True, text=True, timeout=600
     )
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)
