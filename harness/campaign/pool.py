@@ -18,11 +18,11 @@ import msgspec
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.processes import ChildProcesses, RunProcess
-from splitbrain.harness.catalogue.row import Row
+from splitbrain.harness.catalogue.row import RESULTS_LOST, Row
 from splitbrain.harness.catalogue.row_builder import ProcessExit, row_of_exit
 from splitbrain.harness.catalogue.run_files import Assignment
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
-from splitbrain.harness.store import RESULTS
+from splitbrain.harness.store import HISTORY, RESULTS
 
 OUTPUT = "output.txt"
 _GRACE_S = 30.0
@@ -110,6 +110,8 @@ def run_process(
     # them it has not, whatever the exit code: Python itself exits with 1 if it cannot start.
     if (run / RESULTS).exists():
         return ProcessExit("ended", seconds, last_line)
+    if code == exit_codes.INVALID and (run / HISTORY).exists():  # it did start; a full disk leaves no other sign
+        return ProcessExit("crash", seconds, f"{RESULTS_LOST}; is the disk full?")
     if children.stopping:
         return ProcessExit("interrupted", seconds, last_line)
     if not in_time:

@@ -46,6 +46,9 @@ COUNTED = (Outcome.VALID, Outcome.INVALID, Outcome.UNKNOWN, Outcome.INCONCLUSIVE
 CRASHES = ("crash", "out of time", "out of memory", "refused")
 """The values of `Row.ended` whose outcome is a crash."""
 
+RESULTS_LOST, RESULTS_UNREADABLE = "it exited as invalid, but left no results", "its results cannot be read"
+"""What the reason of a crash says if the run may have found a violation."""
+
 SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
 """Worst first."""
 
@@ -88,6 +91,10 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         if self.verdict is not Outcome.INVALID:
             return ()
         return self.signatures or (self.signature,)
+
+    @property
+    def may_hide_failure(self) -> bool:
+        return self.verdict is Outcome.CRASH and (RESULTS_LOST in self.reason or RESULTS_UNREADABLE in self.reason)
 
     @property
     def cell_and_seed(self) -> tuple[Cell, int | None]:

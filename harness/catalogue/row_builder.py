@@ -14,7 +14,7 @@ import msgspec
 
 from splitbrain.harness.catalogue.cells import Cell, cell_of_command
 from splitbrain.harness.catalogue.facts import Facts, SavedResults, load_results, read_facts, read_results, read_test
-from splitbrain.harness.catalogue.row import COUNTED, CRASHES, Outcome, Row
+from splitbrain.harness.catalogue.row import COUNTED, CRASHES, RESULTS_UNREADABLE, Outcome, Row
 from splitbrain.harness.catalogue.run_files import Assignment, load_assignment, load_row
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save
 from splitbrain.harness.untrusted import Absent, BadRecord
@@ -61,7 +61,7 @@ def row_of_exit(store: Path, run: Path, assignment: Assignment, end: ProcessExit
     if facts is not None:
         row = _row_of_facts(store, run, assignment, facts, end.seconds)
     elif end.ended == "ended":
-        row = _row(store, run, assignment, Outcome.CRASH, "crash", "its results cannot be read", end.seconds)
+        row = _row(store, run, assignment, Outcome.CRASH, "crash", RESULTS_UNREADABLE, end.seconds)
     else:
         outcome = Outcome.INTERRUPTED if end.ended == "interrupted" else Outcome.CRASH
         row = _row(store, run, assignment, outcome, end.ended, f"{end.ended}: {end.last_line}", end.seconds)

@@ -15,7 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from night import CELL
 from splitbrain.harness.campaign import pool, processes
+from splitbrain.harness.campaign.gate import decide
+from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.campaign.pool import RunLimits, Task, run_all, run_process
 from splitbrain.harness.campaign.processes import ChildProcesses
 from splitbrain.harness.catalogue.cells import Cell
@@ -250,3 +253,17 @@ def test_a_starter_has_one_thread_and_all_modules_of_a_simulated_run(tmp_path):
     command = [sys.executable, "-c", _IMPORTS, "run", *SIM, "1", "--json", "--store", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
     assert done.stdout.splitlines()[-1] == "1"
+
+
+@pytest.mark.parametrize(
+    ("code", "left", "passes"),
+    [(1, "history.jsonl", False), (0, "results.json", False), (0, "history.jsonl", True), (1, "job.json", True)],
+    ids=["invalid on a full disk", "unreadable results", "valid on a full disk", "Python did not start"],
+)
+def test_the_gate_tolerates_no_crash_that_may_hide_a_violation(tmp_path, monkeypatch, rows, code, left, passes):
+    program(monkeypatch, f"raise SystemExit({code})")
+    (tmp_path / left).touch()
+    assignment = Assignment(campaign="c", job="j", cell=CELL, seed=1, attempt=1, began=0.0, version="1.0")
+    (row,) = run_all([Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=AMPLE)], jobs=1)
+    assert row.verdict == "crash"
+    assert decide([*rows.many(99), row], Gate()).passed is passes
