@@ -6,6 +6,7 @@ operation shows which of the two a file has. What is not understood is remembere
 
 import re
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from msgspec import UNSET
@@ -15,7 +16,7 @@ from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
 from splitbrain.checkers.history.recording import TYPES
 from splitbrain.checkers.history.stamps import stamp
-from splitbrain.checkers.history.wording import LOOKS, shown
+from splitbrain.checkers.history.wording import LOOKS, one_line, shown
 
 Record = Mapping[str, Any]
 OURS = frozenset(Event.__struct_fields__)
@@ -48,6 +49,9 @@ OUTCOMES: dict[str, Status] = {
     # Only Jepsen's word promises that nothing happened. To other programs, a timeout is a failure too.
     **dict.fromkeys(("info", "unknown", "timeout", "error", "failed", "failure", "false"), "info"),
 }
+OUTCOME = r"status|outcome|state|ok|success|succeeded|committed"
+ERROR = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
+"""Names of fields that may say that an operation did not succeed."""
 FORMS = (
     "an event needs type, process and f, a whole operation f, start and end; "
     "--field f=NAME says what one of them is called"
@@ -72,6 +76,7 @@ class Fields:
         self.ignored: dict[str, Ignored] = {}
         self.seen: set[str] = set()
         self.remarks = self.first_remark = 0
+        self.first_stated_ok = self.first_assumed_ok = 0  # lines of whole operations with a status, and without
         self.are_operations: bool | None = None
         self.raw_values = False
         """Whether JSON lines may leave their values undecoded, for a `TextTable`."""
@@ -99,6 +104,10 @@ class Fields:
             )
         if self.are_operations:
             events = self._operation(found, f"of line {line}" if process is None else process, f.lower(), line)
+            if events[-1].type == "ok" and kind is None:
+                self._assume_ok(record, line)
+            elif events[-1].type == "ok":
+                self.first_stated_ok = self.first_stated_ok or line
         else:
             events = [_event(found, kind, process, f)]
         if len(found) < len(record) or self.given:
@@ -135,6 +144,20 @@ class Fields:
             if is_new and value is not None and len(self.ignored) < MOST_IGNORED:
                 self.ignored[name] = Ignored(line, value, event)
 
+    def _assume_ok(self, record: Record, line: int) -> None:
+        """Take an operation without a status for a success. Raises HistoryError if an ignored field says otherwise."""
+        self.first_assumed_ok = self.first_assumed_ok or line
+        for name, value in record.items():
+            role = None if name in self.names.values() else _role_in_failure(name, value)
+            if role is not None and role not in self.given:
+                usual = self.names.get(role, role)
+                raise HistoryError(
+                    one_line(
+                        f"{self.source}:{line}: the field {shown(name)} says {shown(value)}, but was ignored; "
+                        f"use --field {role}={name} if the operation did not succeed, or else --field {role}={usual}"
+                    )
+                )
+
     def _operation(self, found: Record, process: Process, f: str, line: int) -> list[Event]:
         """Return the events of a whole operation. Without a result, its value is the argument or what a query found."""
         is_result = "result" not in found and f in QUERIES and f != "txn"
@@ -166,9 +189,17 @@ class Fields:
             raise HistoryError(f"{self.source}: operations have a start but no end; add it, or use --field end=NAME")
 
 
+@lru_cache(maxsize=256)
 def is_called(name: str, pattern: str) -> bool:
     """Return whether the name fits the pattern, whatever its case and punctuation."""
     return re.fullmatch(pattern, re.sub(r"[\W_]", "", name).lower()) is not None
+
+
+def _role_in_failure(name: str, value: object) -> str | None:
+    """Return the role of a field that seems to say that its operation did not succeed."""
+    if is_called(name, OUTCOME) and OUTCOMES.get(str(_plain(value)).lower(), "ok") != "ok":
+        return "type"
+    return "error" if value and is_called(name, ERROR) else None
 
 
 def _is_type(kind: object) -> bool:

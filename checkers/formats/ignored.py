@@ -54,6 +54,12 @@ def _without_results(history: History, names: frozenset[str]) -> str:
 
 def doubt(fields: Fields, history: History) -> str:
     """Return the question to ask before the history is called invalid, or ""."""
+    if fields.first_stated_ok and fields.first_assumed_ok and "type" not in fields.given:
+        where, name = f"{fields.source}:{fields.first_assumed_ok}", fields.names["type"]
+        return one_line(
+            f"{where}: no {shown(name)}, unlike line {fields.first_stated_ok}, and invalid if that means success; "
+            f"write ok, fail or info, or confirm with --field type={name}"
+        )
     for name, (_, value, _) in fields.ignored.items():
         if "result" not in fields.given and type(value) is bool and is_called(name, SUCCESS):
             return _question(fields, name, "result", "not linearizable if every `ok` took effect")

@@ -293,3 +293,27 @@ def test_a_verdict_that_rests_on_nil_names_the_option(expect: Expect) -> None:
     for text in (edn("write", 1) + edn("read"), edn("txn", "[[:w 1 1]]") + edn("txn", "[[:r 1 nil]]")):
         expect(text, 1, "--nil-read unknown")
         expect(text, 0, options="--nil-read unknown")
+
+
+def _second_write_unseen(column: str, usual: str, second: str) -> str:
+    return f"process,f,value,start,end,{column}\n0,write,1,1,2,{usual}\n0,write,2,3,4,{second}\n1,read,1,5,6,{usual}\n"
+
+
+@pytest.mark.parametrize(
+    ("role", "name", "usual", "second"),
+    [("type", "state", "ok", "timeout"), ("type", "committed", "true", "false"), ("error", "exception", "", "Reset")],
+)
+def test_an_ignored_sign_of_failure_is_asked_about(
+    expect: Expect, role: str, name: str, usual: str, second: str
+) -> None:
+    text = _second_write_unseen(name, usual, second)
+    expect(text, 254, f"--field {role}={name}")
+    expect(text, 0, options=f"--field {role}={name}")
+    expect(text, 1, options=f"--field {role}={role}")
+    expect(_second_write_unseen(name, usual, usual), 1)
+
+
+def test_a_blank_status_among_stated_ones_is_asked_about(expect: Expect) -> None:
+    expect(_second_write_unseen("status", "ok", ""), 254, 'h:3: no "status"')
+    expect(_second_write_unseen("status", "ok", ""), 1, options="--field type=status")
+    expect(_second_write_unseen("status", "", ""), 1)
