@@ -30,6 +30,7 @@ def _notes(fields: Fields) -> Iterator[str]:
 
 def require_values(fields: Fields, history: History) -> None:
     """Raise HistoryError if no update has an argument, or no query a result, and an ignored field may hold them."""
+    _require_results(fields, history)
     for name, (_, _, event) in fields.ignored.items():
         if is_called(name, HARMLESS) and (event.f, name) != ("generate", "id"):
             continue
@@ -39,6 +40,17 @@ def require_values(fields: Fields, history: History) -> None:
             asked = {"acquire"} if is_called(name, TOKEN) else QUERIES - {"txn"}
             if f := _without_results(history, frozenset(asked)):
                 raise HistoryError(_question(fields, name, "result", f"no {f} has a result"))
+
+
+def _require_results(fields: Fields, history: History) -> None:
+    """Raise HistoryError if queries have values while their column of results is empty."""
+    if not fields.are_operations or "result" not in fields.names or "result" in fields.given:
+        return
+    f = _without_results(history, frozenset(QUERIES - {"txn"}))
+    if f and any(one.f == f and one.value is not None for one in history):
+        value, result = fields.names["value"], fields.names["result"]
+        options = f"use --field result={value} if that holds the result, or else --field result={result}"
+        raise HistoryError(one_line(f"{fields.source}: {f} has a {shown(value)}, never a {shown(result)}; {options}"))
 
 
 def _without_results(history: History, names: frozenset[str]) -> str:

@@ -317,3 +317,10 @@ def test_a_blank_status_among_stated_ones_is_asked_about(expect: Expect) -> None
     expect(_second_write_unseen("status", "ok", ""), 254, 'h:3: no "status"')
     expect(_second_write_unseen("status", "ok", ""), 1, options="--field type=status")
     expect(_second_write_unseen("status", "", ""), 1)
+
+
+def test_an_empty_column_of_results_does_not_hide_what_was_read(expect: Expect) -> None:
+    text = "process,f,value,result,start,end\n0,write,1,,1,9\n1,read,7,,3,4\n"
+    expect(text, 254, "--field result=value")
+    expect(text, 1, options="--field result=value")
+    expect(text, 0, options="--field result=result")
