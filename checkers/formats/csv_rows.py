@@ -33,13 +33,15 @@ def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits) -> Iterat
     names = [name or f"column {number}" for number, name in enumerate(header, 1)]
     if len(set(names)) < len(names):
         raise HistoryError(f"{fields.source}: two columns are called {max(names, key=names.count)!r}; rename one")
+    readers = [_key if name == fields.given.get("key") or is_called(name, "key") else _value for name in names]
     for line, cells in rows:
         if not any(cells) or cells == header:
             continue
         if len(cells) < len(header) or any(cells[len(header) :]):
             problem = f"{len(cells)} cells under a header of {len(header)}"
             raise HistoryError(f"{fields.source}:{line}: {problem}; write all cells, and lists in quotes")
-        record = {name: _value(cell) for name, cell in zip(names, cells, strict=False) if cell or name != "actual"}
+        columns = zip(names, readers, cells, strict=False)
+        record = {name: read(cell) for name, read, cell in columns if cell or name != "actual"}
         for event in fields.events(record, line):
             yield line, event
 
@@ -59,6 +61,12 @@ def _rows(lines: Iterator[bytes], fields: Fields, limits: FileLimits) -> Iterato
                 raise HistoryError(f"{fields.source}:{above + reader.line_num}: malformed CSV: {error}") from None
             return
     raise HistoryError(f"{fields.source}: no header such as process,f,key,value,start,end; {FORMS}")
+
+
+def _key(cell: str) -> object:
+    """Return a key. As numbers, 1.1 and 1.10 would be one key, and so would the hashes 0e12 and 0e34."""
+    value = _value(cell)
+    return cell if type(value) is float else value
 
 
 def _value(cell: str) -> object:

@@ -324,3 +324,8 @@ def test_an_empty_column_of_results_does_not_hide_what_was_read(expect: Expect) 
     expect(text, 254, "--field result=value")
     expect(text, 1, options="--field result=value")
     expect(text, 0, options="--field result=result")
+
+
+@pytest.mark.parametrize(("one", "other", "code"), [("1.1", "1.10", 0), ("0e12", "0e34", 0), ("1", "1.0", 1)])
+def test_keys_that_look_like_fractions_stay_apart(expect: Expect, one: str, other: str, code: int) -> None:
+    expect(_second_write_unseen("key", one, other), code)
