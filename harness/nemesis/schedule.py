@@ -60,6 +60,11 @@ class Deadlines(Struct, frozen=True):
     end_ns: int
     patience_ns: int
 
+    @property
+    def overtime_end_ns(self) -> int:
+        """Until when a run waits for kinds that have not come: one unproved fault can hold them up for its patience."""
+        return self.end_ns + min(2 * self.patience_ns, int(PATIENCE_S * 1e9))
+
     @staticmethod
     def of(begin_ns: int, seconds: float) -> Deadlines:
         """Return the deadlines of a run of that length. In a short run they are closer together."""
@@ -123,7 +128,7 @@ class Cycle(Struct, frozen=True):
 
     def may_begin(self, time_ns: int) -> bool:
         """Return whether there is time left for another fault. The first one may begin after the end of the run."""
-        last_begin_ns = self.run.last_begin_ns if self.has_begun else self.run.end_ns + self.run.patience_ns
+        last_begin_ns = self.run.last_begin_ns if self.has_begun else self.run.overtime_end_ns
         return self.next_ns is not None and max(self.next_ns, time_ns) < last_begin_ns
 
     def next(self, context: Context) -> tuple[Answer, Cycle]:
@@ -156,7 +161,7 @@ class Cycle(Struct, frozen=True):
             latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.run.end_ns)
             return replace(self, next_ns=min(next_ns, latest_ns))
         next_ns = min(next_ns, max(context.time_ns, self.run.end_ns))
-        until_ns = min(next_ns, self.run.end_ns) + self.run.patience_ns if _is_unproved(event) else None
+        until_ns = min(next_ns + self.run.patience_ns, self.run.overtime_end_ns) if _is_unproved(event) else None
         return replace(self, is_on=True, next_ns=next_ns, unproved_until_ns=until_ns, has_begun=True)
 
 
@@ -244,7 +249,8 @@ class UntilProved(Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         run = Deadlines.of(context.time_ns, self.seconds) if self.run is None else self.run
-        end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, run.end_ns + run.patience_ns * bool(self.missing))
+        planned_ns = run.overtime_end_ns if self.missing else run.end_ns
+        end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, planned_ns)
         if context.time_ns >= end_ns:
             return overtime(end_ns - run.end_ns).next(context)
         if (step := self.generator.next(context)) is None:

@@ -239,7 +239,7 @@ def test_clients_continue_until_the_last_faults_are_proved(simulate, after_s, se
 @pytest.mark.parametrize("seconds", [4, 10, 60])
 def test_clients_do_not_continue_for_ever_for_an_unproved_fault(simulate, seconds):
     schedule = simulate(run_of(recurring(), seconds, FAULTS), end=Unproved(list(FAULTS)))
-    assert seconds < schedule.ended_ms / 1000 <= seconds + min(PATIENCE_S, seconds / 2) + 1
+    assert seconds < schedule.ended_ms / 1000 <= seconds + min(PATIENCE_S, seconds) + 1
 
 
 def test_a_run_without_faults_ends_in_time(simulate):
@@ -260,7 +260,7 @@ def test_a_kind_that_was_always_skipped_is_waited_for(simulate, seed):
 
 def test_a_kind_that_is_always_skipped_is_not_waited_for_for_ever(simulate):
     schedule = simulate(run_of(recurring("disk"), 10, ["disk"]), end=lambda event: Completion("info", value=Skipped()))
-    assert 14_900 <= schedule.ended_ms <= 15_100
+    assert 19_900 <= schedule.ended_ms <= 20_100
 
 
 # -- requests
