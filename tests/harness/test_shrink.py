@@ -20,7 +20,7 @@ from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
 from splitbrain.harness.run.artefact import failure_of, read_artefact
 from splitbrain.harness.run.shrink import edits
-from splitbrain.harness.run.shrink.attempt import Target
+from splitbrain.harness.run.shrink.attempt import Target, attempt
 from splitbrain.harness.run.shrink.original import read_original
 from splitbrain.harness.run.shrink.search import Search
 from splitbrain.harness.run.shrink.simulators import Simulators
@@ -135,6 +135,16 @@ def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
     test = read_original(run.directory).test
     assert test.tuning != "random"
     assert run_case(test, tmp_path).results.digest == run.results.digest
+
+
+def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, monkeypatch):
+    original = read_original(failed.directory)
+    monkeypatch.setattr(edits, "without_each_fault", lambda test: [None])
+    with Simulators(1) as simulators:
+        search = Search(original, simulators, 600, lambda search: None)
+        search.best = attempt(original.target, original.test)
+        search._make_minimal()
+    assert (len(simulators.problems), search.summary().minimal) == (1, False)
 
 
 def test_candidates_that_hang_or_crash_end_alone():

@@ -207,7 +207,7 @@ class Search:
         """Leave out each single fault of the very test that is kept, with no shortcut, until none can go."""
         end_s = self._search_s + self._budget_s * _RESERVE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
-            best, is_needless = self.best, False
+            best, is_needless, crashes = self.best, False, len(self._simulators.problems)
             for test in edits.without_each_fault(best.test):
                 call = partial(attempt, self._target, test, hurry=False)
                 (found,) = self._simulators.map([call], end_s - self._simulators.cpu_s)
@@ -216,7 +216,7 @@ class Search:
                 self._keep(found)
                 is_needless |= found is not None
             if self.best is best:
-                self._is_minimal = not is_needless
+                self._is_minimal = not is_needless and len(self._simulators.problems) == crashes
                 return
 
     # -- running candidates
