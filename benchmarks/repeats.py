@@ -44,6 +44,9 @@ def main() -> int:
     parser.add_argument("--time-limit", type=float, default=60)
     parser.add_argument("--rate", type=number_or_word, default="mixed")
     chosen = parser.parse_args()
+    if chosen.seeds < 1:
+        parser.exit(254, "--seeds: must be 1 or more\n")
+    chosen.schedules = min(chosen.schedules, chosen.seeds)
     differ: dict[str, list[int]] = {"from_seed": [], "from_schedule": []}
     with process(1) as first, process(2) as second:
         for seed in range(1, chosen.seeds + 1):

@@ -4,7 +4,7 @@
 
 Runs each bug with the options that show it until a run fails, and shrinks that run once. Each result is then checked
 from outside: replayed in a new process, run without each of its faults, and run on correct nodes. Prints a line for
-each bug to stderr, and a JSON object. The exit code is 1 if a result did not pass these checks.
+each bug to stderr, and a JSON object. The exit code is 1 if a result did not pass these checks, 2 if there is none.
 """
 
 from __future__ import annotations
@@ -109,6 +109,8 @@ def main() -> int:
     by_kind = {kind: figures([row for row in failed if row["breaks"] == kind]) for kind in ("safety", "liveness")}
     never_failed = [row["mutant"] for row in rows if "seed" not in row]
     print(json.dumps({**by_kind, "never_failed": never_failed, "mutants": failed}, indent=2))
+    if not any(row["after"] for row in failed):
+        return 2
     return 0 if all(row.get(check, True) for row in rows for check in CHECKS) else 1
 
 

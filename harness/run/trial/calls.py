@@ -231,6 +231,8 @@ async def errors(bench: Bench) -> str:
 
 async def _errors_of_workload(bench: Bench) -> str:
     """The same for objects other than registers, whose methods only the workload knows how to call."""
+    if not bench.examples:
+        raise Untried("first, `compete` must make some calls")
     environment, workload = bench.environment, bench.test.new_workload()
     try:
         client = await bench.client(bench.test.nodes[0])
