@@ -24,6 +24,8 @@ ROLES = (*Event.__struct_fields__, "result", "start", "end")
 QUERIES = LOOKS | {"drain", "generate"}
 """Operations that are called for their results."""
 
+UNITS = ("ns|nanos(econds)?", "us|micros(econds)?", "ms|millis(econds)?", "s|secs?|seconds")
+_START, _END = "start|begin|call|invoke?|invocation", "end|finish|return|complete?|completion|stop"
 _TIME = r"(ed)?(time|at|ts|timestamp)?(ns|us|ms|s)?"
 RESULT = r"result|res|output|out|response|resp|reply|answer|ret|returnvalue|retval"
 OF_EVENTS = {
@@ -38,8 +40,8 @@ OF_OPERATIONS = {
     "value": r"val|input|arg|argument",
     "result": RESULT,
     "error": r"err",
-    "start": rf"(start|begin|call|invoke?|invocation){_TIME}|t0|tstart",
-    "end": rf"(end|finish|return|complete?|completion|stop){_TIME}|t1|tend",
+    "start": rf"({_START}){_TIME}|t0|tstart",
+    "end": rf"({_END}){_TIME}|t1|tend",
 }
 """Other names of our fields, in lower case and without punctuation."""
 
@@ -187,6 +189,18 @@ class Fields:
             raise HistoryError(f"{self.source}:{self.first_remark}: not an event, nor is any other line; {FORMS}")
         if self.are_operations and "end" not in self.names:
             raise HistoryError(f"{self.source}: operations have a start but no end; add it, or use --field end=NAME")
+        if self.are_operations:
+            start, end = self.names["start"], self.names["end"]
+            if len({_unit(start), _unit(end)} - {None}) > 1:
+                problem = f"{shown(start)} and {shown(end)} are in different units"
+                raise HistoryError(f"{self.source}: {problem}; record both times in one unit")
+
+
+def _unit(name: str) -> str | None:
+    """Return the unit of time that a name ends with."""
+    word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
+    stem = f"({_START}|{_END})?(ed)?(time(stamp)?|at|ts)?"
+    return next((unit for unit in UNITS if is_called(word, f"{stem}({unit})")), None)
 
 
 @lru_cache(maxsize=256)

@@ -329,3 +329,10 @@ def test_an_empty_column_of_results_does_not_hide_what_was_read(expect: Expect) 
 @pytest.mark.parametrize(("one", "other", "code"), [("1.1", "1.10", 0), ("0e12", "0e34", 0), ("1", "1.0", 1)])
 def test_keys_that_look_like_fractions_stay_apart(expect: Expect, one: str, other: str, code: int) -> None:
     expect(_second_write_unseen("key", one, other), code)
+
+
+def test_start_and_end_have_one_unit(expect: Expect) -> None:
+    rows = "\nwrite,1,1,2000000\nread,,3,4000000\n"
+    for names in ("start_ms,end_ns", "startTimeUs,End (ns)", "begin_s,endms"):
+        expect(f"f,value,{names}{rows}", 254, "different units")
+    expect(f"f,value,start_ts,end_ns{rows}", 0)
