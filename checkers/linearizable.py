@@ -23,7 +23,7 @@ from splitbrain.checkers.history.operation import Event, HistoryError, Key, Oper
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.drains import reordered
+from splitbrain.checkers.models.drains import ending_last, reordered
 from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, keeps_keys, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.models.transactions import has_isolation_levels
@@ -62,7 +62,7 @@ def check(
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a Model of your own")
     meter = meter or Meter(budget, clock)
-    recorded = history = _as_history(history)
+    history = _as_history(history)
     if has_isolation_levels(model) and engine == "auto":
         from splitbrain.checkers.transactions.decide import check_isolation
 
@@ -80,18 +80,28 @@ def check(
             probe(model, history.columns.kinds, _states_met(result, model))
             if model.step.may_span_keys and len(history.columns.keys) > 1:
                 return _both_ways(result, history, model, engine, meter)
-        return result if history is recorded else _with_drains_in_order(result, history, model)
-
-
-def _with_drains_in_order(result: Result, history: History, model: Model) -> Result:
-    """Return the result, but unknown if its witness has the values of a drain in another order than the reply."""
-    if result.verdict is not Verdict.VALID or "dequeue" not in model.operations or model.name == "unordered-queue":
+        if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
+            return _with_drains_in_order(result, history, model, engine, meter)
         return result
-    for one in reordered(one for part in result.keys or (result,) for one in part.witness or ()):
-        problem = "this drain overlaps other operations, and the order of its values was not confirmed"
-        reason = f"{history.where(one)}: {problem}; record each dequeue, or use the model unordered-queue"
-        return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, question=reason)
-    return result
+
+
+def _with_drains_in_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
+    """Return the result, but unknown unless some witness has the dequeues of each drain in the order of its reply."""
+    has_order = model.name != "unordered-queue"
+
+    def misplaced(valid: Result) -> Operation | None:
+        return next(reordered((one for part in valid.keys or (valid,) for one in part.witness or ()), has_order), None)
+
+    if result.verdict is not Verdict.VALID or (dequeue := misplaced(result)) is None:
+        return result
+    for stricter in ending_last(history):
+        other = _check(stricter, model, engine, False, meter)
+        if other.verdict is Verdict.VALID and misplaced(other) is None:
+            return other
+    claim = f"got its values{' in this order' * has_order} before it found the queue empty"
+    problem = f"this drain overlaps other operations, and it was not confirmed that it {claim}"
+    reason = f"{history.where(dequeue)}: {problem}; record each dequeue"
+    return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, question=reason)
 
 
 def _both_ways(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:

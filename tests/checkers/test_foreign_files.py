@@ -336,3 +336,10 @@ def test_start_and_end_have_one_unit(expect: Expect) -> None:
     for names in ("start_ms,end_ns", "startTimeUs,End (ns)", "begin_s,endms"):
         expect(f"f,value,{names}{rows}", 254, "different units")
     expect(f"f,value,start_ts,end_ns{rows}", 0)
+
+
+@pytest.mark.parametrize("model", ["queue", "unordered-queue"])
+def test_a_drain_finds_nothing_only_after_its_values(expect: Expect, model: str) -> None:
+    puts = op("enqueue", 1, at=(1, 2)) + op("enqueue", 2, at=(3, 4))
+    for got, code in (([], 0), ([1], 0), ([1, 2], 0), ([2], 1 if model == "queue" else 254)):
+        expect(puts + op("drain", None, got, process=1, at=(0, 9)), code, options=f"--order time --model {model}")
