@@ -57,10 +57,10 @@ class Dependencies(NamedTuple):
     kind: Integers
 
 
-def resolve(table: Table) -> tuple[int, int]:
+def resolve(table: Table, dirty: bool) -> tuple[int, int]:
     """Replace each value that was read by the step that wrote it. Return two writes of one value, or NONE twice.
 
-    A transaction that failed may be repeated with the same values.
+    A transaction that failed may be repeated with the same values. If `dirty`, reads saw the attempt that failed.
     """
     action, key, first, values = table.action, table.key, table.first_value, table.values
     begins = [1] * (table.keys + 1)  # each key has a hash table of its own, which stays in the cache while it is in use
@@ -84,6 +84,9 @@ def resolve(table: Table) -> tuple[int, int]:
                 writers[slot] = step
             elif table.status[table.transaction[step]] != FAIL:
                 return writers[slot], step
+    for step in range(len(action) if dirty else 0):
+        if action[step] == WRITE and table.status[table.transaction[step]] == FAIL:
+            writers[slot_of(step, values[first[step]])] = step
     for step in range(len(action)):
         if action[step] == READ:
             for place in range(first[step], first[step + 1]):

@@ -7,9 +7,11 @@ anomaly, whose every sentence was checked against the recorded operations. Anyth
 from collections.abc import Sequence
 from dataclasses import replace
 
+import msgspec
+
 from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.recording import OK
+from splitbrain.checkers.history.recording import FAIL, OK
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import LONG, compiled, interpreted
 from splitbrain.checkers.loops.dependencies import RW
@@ -66,6 +68,23 @@ class _Findings:
                     self._decide(level)
                 except SpentError as spent:
                     self._given_up[level] = str(spent)
+        if not (self._witnesses or self._is_open(READ_UNCOMMITTED)) and FAIL in transactions.table.status:
+            try:
+                self._allow_dirty_reads()
+            except SpentError as spent:
+                self._given_up[READ_UNCOMMITTED] = str(spent)
+
+    def _allow_dirty_reads(self) -> None:
+        """Decide read-uncommitted anew: there, a value of a retry may have been read from the attempt that failed."""
+        level, clean = READ_UNCOMMITTED, self._transactions
+        self._anomalies = [
+            msgspec.structs.replace(one, rules_out=[name for name in one.rules_out if name != level.name])
+            for one in self._anomalies
+        ]
+        self._transactions = Transactions(clean.history, clean.table.are_lists, clean.loops, self._meter, dirty=True)
+        self._proofs = Proofs(self._transactions)
+        self._anomalies += self._proofs.of_flaws(level)
+        self._decide(level)
 
     def _is_open(self, level: Level) -> bool:
         holds = any(stronger.implies(level) for stronger in self._witnesses)

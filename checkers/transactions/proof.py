@@ -43,12 +43,14 @@ class Proofs:
         self._all, self._are_lists = transactions, transactions.table.are_lists
         self._wrote = "appended" if self._are_lists else "wrote"
 
-    def of_flaws(self) -> Iterator[IsolationAnomaly]:
+    def of_flaws(self, at: Level = levels.STRICT_SERIALIZABLE) -> Iterator[IsolationAnomaly]:
         """Yield an example of each kind of read that is wrong in any order of the transactions."""
         reads, others = self._all.versions.flaw_read, self._all.versions.flaw_other
         for flaw, (name, common_name, weakest) in _FLAWS.items():
             read, other = int(reads[flaw]), int(others[flaw])
             if read == NONE or (flaw == dependencies.TORN and read == reads[dependencies.REORDERED]):
+                continue
+            if not at.implies(weakest):
                 continue
             if flaw == dependencies.GARBAGE:
                 sentence, other = self._garbage(read, other), read

@@ -28,12 +28,12 @@ def require_budget(meter: Meter, size: int = 0) -> None:
 class Transactions:
     """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or SpentError."""
 
-    def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter) -> None:
+    def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter, dirty: bool = False) -> None:
         self.history, self.loops = history, loops
         scanned = _scanned(history, loops) if are_lists else None
         self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
         require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
-        self._require_unique(*loops.of(dependencies.resolve)(table))
+        self._require_unique(*loops.of(dependencies.resolve)(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
         self.versions = Versions(*(loops.filled(size, NONE) for size in sizes))
         for infer in (

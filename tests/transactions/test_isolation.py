@@ -184,3 +184,11 @@ def test_registers_have_levels_only_when_their_model_is_named():
         check(made, models.guess(made), isolation="serializable")
     with pytest.raises(ModelError, match="there are strict-serializable"):
         check(made, "rw-register", isolation="linear")
+
+
+def test_a_dirty_read_may_be_of_an_attempt_that_was_retried_in_another_order():
+    rest = "r x [1,2]", "then append x 2; append x 1", "then r x [2,1]"
+    retried = history("append x 1; append x 2 (failed)", *rest)
+    assert check(retried, "list-append", isolation="read-uncommitted").exit_code == 0
+    assert check(retried, "list-append", isolation="read-committed").exit_code == 1
+    assert check(history("append x 3 (failed)", *rest), "list-append", isolation="read-uncommitted").exit_code == 1
