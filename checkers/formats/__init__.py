@@ -22,8 +22,8 @@ from splitbrain.checkers.formats.independent import Keyed, Numbered
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event
-from splitbrain.checkers.history.order import Disorder, by_time, disorder
-from splitbrain.checkers.history.recording import Pairs, Recording
+from splitbrain.checkers.history.order import Disorder, TimeOrder, disorder
+from splitbrain.checkers.history.recording import Recording
 from splitbrain.checkers.models.multi_register import without_null
 from splitbrain.checkers.models.transactions import has_appends
 
@@ -79,7 +79,8 @@ class Reading(msgspec.Struct, frozen=True):
     """A history, the format it was in, and whether its values were [key value] pairs that were split.
 
     `fields` says which were renamed or ignored. `doubt` is a question to ask before the history is called invalid. If
-    lines and times disagree and either may be right, `disorder` says how, and `by_time` returns the other history.
+    lines and times disagree and either may be right, `disorder` says how, and `by_time` returns the other order.
+    With `ties`, the history lacks the order of some processes, whose times are equal.
     """
 
     history: History
@@ -88,7 +89,8 @@ class Reading(msgspec.Struct, frozen=True):
     fields: str = ""
     doubt: str = ""
     disorder: Disorder = Disorder.NONE
-    by_time: Callable[[], History] | None = None
+    by_time: Callable[[], TimeOrder] | None = None
+    ties: TimeOrder | None = None
 
 
 def read(path: Path | str, *, limits: FileLimits = DEFAULT, meter: Meter | None = None, **conventions: str) -> History:
@@ -185,15 +187,12 @@ def _ordered(recording: Recording, form: Format, keyed: bool, order: Order) -> R
     pairs = recording.pair()
     found = disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
     if order == "time" or found is Disorder.JOINED:
-        history = _by_time(recording, pairs)
+        times = TimeOrder(recording, pairs)
+        history = times.relaxed()
         history.note = "" if order == "time" else JOINED
-        return Reading(history, form, keyed)
-    other = None if found is Disorder.NONE else partial(_by_time, recording, pairs)
+        return Reading(history, form, keyed, ties=None if times.is_exact else times)
+    other = None if found is Disorder.NONE else partial(TimeOrder, recording, pairs)
     return Reading(History.of_recording(recording, pairs), form, keyed, disorder=found, by_time=other)
-
-
-def _by_time(recording: Recording, pairs: Pairs) -> History:
-    return History.of_recording(*by_time(recording, pairs))
 
 
 def _events(

@@ -3,6 +3,7 @@
 A file leaves some of this open. Where the verdict depends on it, the user is asked.
 """
 
+import dataclasses
 from collections.abc import Iterator
 
 from msgspec import Struct
@@ -12,7 +13,7 @@ from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.formats.initial_value import InitialValue
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.order import Disorder
+from splitbrain.checkers.history.order import Disorder, TimeOrder
 from splitbrain.checkers.history.wording import UPDATES, shown
 from splitbrain.checkers.linearizable import anything_completed, check, check_versions, merged
 from splitbrain.checkers.models import ModelError
@@ -23,6 +24,7 @@ from splitbrain.checkers.result import Result, Verdict, Violation
 
 AUTO = "auto"
 MOST_FOR_A_HINT = 10_000  # operations that are checked again only to suggest another model
+MOST_TIE_BREAKS = 12
 WITH_VERSIONS = ("versioned-register", "revision-register", "fenced-lock")
 NIL_READ = "a read of nil counts as a read of that value, unlike in Knossos; --nil-read unknown lets it fit any"
 OLDER_DATA = "if there was data before the history began, use --init unknown, or give its values with --init"
@@ -54,7 +56,7 @@ class ModelCheck(Struct, frozen=True):
         """Return the result. Raises ModelError with a question."""
         history = self.reading.history
         name = models.guess(history, counted=self.counted) if self.model == AUTO else self.model
-        judged = self._in_either_order(self._of(history, name), name)
+        judged = self._in_either_order(self._with_ties(history, self.reading.ties, name), name)
         if judged.result.question:
             raise ModelError(judged.result.question)
         if judged.result.anomaly is not None and self.reading.doubt:
@@ -77,12 +79,30 @@ class ModelCheck(Struct, frozen=True):
             return judged
         if verdict is Verdict.VALID and reading.disorder is Disorder.OVERLAP:  # which only allows more
             return judged
-        other = self._of(reading.by_time(), name)
+        times = reading.by_time()
+        other = self._with_ties(times.relaxed(), times, name)
         if other.result.verdict in (verdict, Verdict.UNKNOWN):
             return judged if other.result.verdict is verdict else other
         raise ModelError(
             f"{reading.history.source}: {verdict} in the order of lines, but {other.result.verdict} in that of times; "
             "use --order file if lines were written as things happened, or --order time if all times are of one clock"
+        )
+
+    def _with_ties(self, history: History, times: TimeOrder | None, name: str) -> Judged:
+        """Return a result that is valid only if every process keeps its order. Raises ModelError with a question."""
+        for _ in range(MOST_TIE_BREAKS):
+            relaxed = self._of(history, name)
+            if times is None or times.is_exact or relaxed.result.verdict is not Verdict.VALID:
+                return relaxed
+            witnesses = (part.witness or () for part in relaxed.result.keys or (relaxed.result,))
+            strict = self._of(times.strict(witnesses), name)
+            anomaly = strict.result.anomaly
+            if strict.result.verdict is not Verdict.INVALID or (anomaly and not anomaly.rule.endswith("-realtime")):
+                return replace(strict, result=_with_real_time_of(relaxed.result, strict.result))
+            history = times.relaxed()
+        raise ModelError(
+            f"{history.source}: several processes end and start operations at the same time, and no linearization was "
+            "found that keeps the order of each; record finer times, or log events as they happen and use --order file"
         )
 
     def _of(self, history: History, name: str) -> Judged:
@@ -169,6 +189,17 @@ class ModelCheck(Struct, frozen=True):
             return replace(unordered, name=as_queue.name)
         verdicts = f"invalid as a queue, but {verdict} as an unordered-queue"
         raise ModelError(f"{history.source}: {verdicts}, and both fit; name one with --model")
+
+
+def _with_real_time_of(relaxed: Result, strict: Result) -> Result:
+    """Return the strict result without the anomalies that may only come from how ties were broken."""
+    if (found := strict.isolation) is None or relaxed.isolation is None:
+        return strict
+    certain = [one for one in found.anomalies if not one.rule.endswith("-realtime")]
+    certain += [one for one in relaxed.isolation.anomalies if one.rule.endswith("-realtime")]
+    unproved = {*found.undecided, *(level for one in found.anomalies for level in one.rules_out)}
+    kept = replace(found, anomalies=certain, undecided=sorted(unproved.difference(*(one.rules_out for one in certain))))
+    return dataclasses.replace(strict, isolation=kept, reason=strict.reason.replace(found.summary, kept.summary))
 
 
 def _reads_nil(one: Operation, name: str) -> bool:

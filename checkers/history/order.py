@@ -5,10 +5,12 @@ the other, are not; nor is a log that gets both events of an operation when it e
 """
 
 from array import array
-from collections.abc import Iterator
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 
-from splitbrain.checkers.history.operation import MISSING, HistoryError
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.operation import MISSING, HistoryError, Operation
 from splitbrain.checkers.history.recording import INFO, TYPE, Pairs, Recording
 
 CALL, IN_TURN, RETURN = range(3)  # the order of events with equal times
@@ -68,11 +70,74 @@ def _problem(recording: Recording, pairs: Pairs) -> str:
     return ""
 
 
-def by_time(recording: Recording, pairs: Pairs) -> tuple[Recording, Pairs]:
-    """Return the same operations with their events in order of time. Raises HistoryError. O(n log n)."""
-    if problem := _problem(recording, pairs):
-        raise HistoryError(problem)
-    keys = _sort_keys(recording, pairs)
+class TimeOrder:
+    """Events in order of time. Operations that touch are concurrent, unless they are of one process.
+
+    A history can express that for only one process at each time: for two, one of them would have to return before the
+    other one calls. So unless it `is_exact`, the truth is between `relaxed` and `strict`. Raises HistoryError.
+    """
+
+    def __init__(self, recording: Recording, pairs: Pairs) -> None:
+        if problem := _problem(recording, pairs):
+            raise HistoryError(problem)
+        self._recording, self._pairs, self._ties = recording, pairs, _ties(recording, pairs)
+        self._favoured = {now: next(iter(tie)) for now, tie in self._ties.items()}
+        self.is_exact = all(len(tie) == 1 for tie in self._ties.values())
+
+    def relaxed(self) -> History:
+        """Return a history that keeps the order of one process at each time. What refutes it refutes the file."""
+        return self._history(number for now, tie in self._ties.items() for number in tie[self._favoured[now]])
+
+    def strict(self, witnesses: Iterable[Iterable[Operation]]) -> History:
+        """Return a history that keeps the order of all processes. What explains it explains the file.
+
+        Ties are broken to suit the witnesses. Where that fails, the next `relaxed` keeps the order that they violate.
+        """
+        awaited, process, in_turn = self._awaited(witnesses), self._recording.process, dict[int, None]()
+        for now, tie in self._ties.items():
+            left = {owner: deque(numbers) for owner, numbers in tie.items()}
+            while left:
+                owner, waiting = next(iter(left)), set[int]()
+                while owner not in waiting:
+                    waiting.add(owner)
+                    call = next((call for call in awaited.get(left[owner][0], ()) if call not in in_turn), None)
+                    if call is None:
+                        break
+                    owner = process[call]
+                else:
+                    self._favoured[now] = owner
+                in_turn[left[owner].popleft()] = None
+                if not left[owner]:
+                    del left[owner]
+        return self._history(in_turn)
+
+    def _awaited(self, witnesses: Iterable[Iterable[Operation]]) -> dict[int, list[int]]:
+        """Return for each tied return the last tied call of each process that a witness needs before it."""
+        time, line, process = self._recording.time, self._recording.line, self._recording.process
+        pairs = zip(self._pairs.calls, self._pairs.ends, strict=True)
+        events: dict[object, tuple[int, int]] = {(process[c], line[c], time[c]): (c, end) for c, end in pairs}
+        tied = (number for tie in self._ties.values() for numbers in tie.values() for number in numbers)
+        place, awaited = {number: place for place, number in enumerate(tied)}, {}
+        for witness in witnesses:
+            called: dict[int, dict[int, int]] = defaultdict(dict)
+            for one in witness:
+                call, end = events[self._recording.processes[one.process], one.line, one.call_time]
+                if call in place:
+                    last = called[time[call]]
+                    last[process[call]] = max(call, last.get(process[call], call), key=place.__getitem__)
+                if end in place:
+                    awaited[end] = [*called[time[end]].values()]
+        return awaited
+
+    def _history(self, in_turn: Iterable[int]) -> History:
+        time, codes = self._recording.time, self._recording.code
+        keys = [(now, RETURN if code & TYPE else CALL, 0) for now, code in zip(time, codes, strict=True)]
+        for place, number in enumerate(in_turn):
+            keys[number] = time[number], IN_TURN, place
+        return History.of_recording(*_sorted(self._recording, self._pairs, keys))
+
+
+def _sorted(recording: Recording, pairs: Pairs, keys: list[tuple[int, int, int]]) -> tuple[Recording, Pairs]:
     order = sorted(range(len(recording)), key=keys.__getitem__)
     new = array("i", [MISSING]) * (len(order) + 1)  # so that MISSING stays MISSING
     for place, number in enumerate(order):
@@ -90,25 +155,20 @@ def by_time(recording: Recording, pairs: Pairs) -> tuple[Recording, Pairs]:
     return recording.reordered(order), found
 
 
-def _sort_keys(recording: Recording, pairs: Pairs) -> list[tuple[int, ...]]:
-    """Return the sort key of each event.
-
-    Operations that touch are concurrent, unless they are of one process. That can be expressed for only one process
-    at each time: for two, one of them would have to return before the other one calls.
-    """
-    time, process = recording.time, recording.process
-    keys: list[tuple[int, ...]] = [
-        (now, RETURN if code & TYPE else CALL) for now, code in zip(time, recording.code, strict=True)
-    ]
+def _ties(recording: Recording, pairs: Pairs) -> dict[int, dict[int, list[int]]]:
+    """Return, by time and process, the events of a process that returns and calls again at that time."""
+    time, process, end_of = recording.time, recording.process, dict(_returned(recording, pairs))
+    ends = dict(zip(pairs.calls, pairs.ends, strict=True))
+    calls = sorted(ends, key=lambda call: (time[call], max(time[call], time[max(call, ends[call])])))
+    ties: dict[int, dict[int, list[int]]] = defaultdict(dict)
     previous: dict[int, int] = {}
-    in_turn: dict[int, int] = {}
-    operations = sorted(_returned(recording, pairs), key=lambda pair: (time[pair[0]], time[pair[1]]))
-    for call, end in operations:
+    for call in calls:
         if previous.get(process[call]) == time[call]:
-            in_turn.setdefault(time[call], process[call])
-        previous[process[call]] = time[end]
-    for place, pair in enumerate(operations if in_turn else ()):
-        for number in pair:
-            if in_turn.get(time[number]) == process[number]:
-                keys[number] = time[number], IN_TURN, place
-    return keys
+            ties[time[call]][process[call]] = []
+        if call in end_of:
+            previous[process[call]] = time[end_of[call]]
+    for call in calls if ties else ():
+        for number in (call, end_of[call]) if call in end_of else (call,):
+            if process[call] in ties.get(time[number], ()):
+                ties[time[number]][process[call]].append(number)
+    return ties

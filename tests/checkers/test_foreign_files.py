@@ -343,3 +343,28 @@ def test_a_drain_finds_nothing_only_after_its_values(expect: Expect, model: str)
     puts = op("enqueue", 1, at=(1, 2)) + op("enqueue", 2, at=(3, 4))
     for got, code in (([], 0), ([1], 0), ([1, 2], 0), ([2], 1 if model == "queue" else 254)):
         expect(puts + op("drain", None, got, process=1, at=(0, 9)), code, options=f"--order time --model {model}")
+
+
+def test_every_process_keeps_its_order_at_equal_times(expect: Expect) -> None:
+    writes = "process,f,key,value,start,end\n0,write,x,1,0,5\n1,write,y,1,0,5\n"
+    for first, second, code in (
+        ("x,1", "y,1", 0),
+        ("x,1", "y,", 1),
+        ("x,", "y,1", 1),
+        ("y,", "x,1", 0),
+        ("y,1", "x,", 0),
+    ):
+        expect(f"{writes}0,read,{first},5,9\n1,read,{second},5,9\n", code)
+    expect(f"{writes}0,read,y,,5,9\n1,read,x,,5,9\n", 254, "finer times")
+    expect("process,f,value,start,end\n0,read,1,0,5\n0,write,1,5,\n", 1)
+
+
+@pytest.mark.parametrize("level", ["strict-serializable", "strong-session-serializable", "serializable"])
+def test_every_session_keeps_its_order_at_equal_times(expect: Expect, level: str) -> None:
+    for seen in ([1], []):
+        text = "".join(
+            line(process=key, f="txn", value=[["append", key, 1]], start=0, end=5)
+            + line(process=key, f="txn", value=[["r", key, value]], start=5, end=9)
+            for key, value in enumerate(([1], seen))
+        )
+        expect(text, 0 if seen or level == "serializable" else 1, options=f"--isolation {level}")
