@@ -94,6 +94,9 @@ class Check(msgspec.Struct, frozen=True):
         return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
 
 
+_ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
+
+
 class Results(msgspec.Struct, frozen=True):
     """The content of `results.json`.
 
@@ -127,6 +130,7 @@ def judge(
     """Return the results of the run that is kept in the directory `run`."""
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
+    named = {spec.name for spec in test.nemesis if spec.named}
     exits = unexplained(findings.exits or (), recorded_faults(events))
     if findings.interference is None and (foreign := [one for one in exits if not one.is_crash]):
         findings = msgspec.structs.replace(findings, interference=str(foreign[0]))
@@ -135,7 +139,7 @@ def judge(
         **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         "recovery": _recovery(test, findings, events),
         **({"exits": _exits(exits)} if findings.exits is not None else {}),
-        "nemesis": _nemesis(names, faults, {spec.name for spec in test.nemesis if spec.named}),
+        "nemesis": _nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
         "stats": _stats(test, events, findings.blocking),
     }
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):

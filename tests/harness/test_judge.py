@@ -192,6 +192,11 @@ def test_the_report_lists_every_fault_without_evidence():
     assert render(a_test(), results, Path("store/run")).count("inconclusive: kill at ") == 2
 
 
+def test_a_run_in_which_every_fault_was_skipped_is_inconclusive():
+    findings = Findings(unserved=[], skipped={"memory": "sim lacks memory here"})
+    assert verdict(a_test("memory"), findings, *WRITE, *READ) == Verdict.UNKNOWN
+
+
 def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     kinds = [f"disk:{kind}" for kind in FAULTS["disk"].choices["kind"]]
     skipped = dict.fromkeys(["memory", *kinds, "packets:rate"], "sim lacks memory here")
