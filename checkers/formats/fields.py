@@ -178,7 +178,11 @@ class Fields:
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (nobody knows)"
             raise HistoryError(f"{self.source}:{line}: {self.names['type']} {shown(kind)}; {expected}")
-        return "info" if stamp(found.get("end")) == MISSING else status
+        if stamp(found.get("end")) != MISSING:
+            return status
+        if status == "fail":
+            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add one, or record it as info")
+        return "info"
 
     def require_complete(self, events: int) -> None:
         """Raise HistoryError, at the end of the file, if something was in none of its records."""

@@ -313,6 +313,13 @@ def test_an_ignored_sign_of_failure_is_asked_about(
     expect(_second_write_unseen(name, usual, usual), 1)
 
 
+def test_a_failure_without_an_end_is_not_taken_for_an_unknown_outcome(expect: Expect) -> None:
+    text = "process,f,value,status,start,end\n0,write,1,{},1,{}\n1,read,1,ok,3,4\n".format
+    expect(text("fail", ""), 254, "h:2: it failed but has no end")
+    expect(text("fail", 2), 1)
+    expect(text("info", ""), 0)
+
+
 def test_a_blank_status_among_stated_ones_is_asked_about(expect: Expect) -> None:
     expect(_second_write_unseen("status", "ok", ""), 254, 'h:3: no "status"')
     expect(_second_write_unseen("status", "ok", ""), 1, options="--field type=status")
