@@ -24,7 +24,7 @@ from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.drains import ending_last, reordered
-from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, keeps_keys, mistakes_named, probe
+from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.models.transactions import has_isolation_levels
 from splitbrain.checkers.result import Result, Verdict, Violation, merge
@@ -107,19 +107,15 @@ def _with_drains_in_order(result: Result, history: History, model: Model, engine
 def _both_ways(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
     """Return the result by key if the history has the same verdict when all keys share one state.
 
-    If they differ and the step keeps keys in its state, all share one: the state of one key has no use for its name.
-    Otherwise raises ModelError, since only the author of the model knows which one is meant.
+    Raises ModelError if the verdicts differ, since only the author of the model knows which one is meant.
     """
     shared = replace(model, per_key=False)
     if result.verdict is Verdict.VALID and replay(_interleaved(result), history.operations, shared) is None:
         return result
     allowance = meter.part(steps=meter.at_most(WHOLE_STEPS + WHOLE_STEPS_MORE * len(history)))
-    as_one = _check(history, shared, engine, False, allowance)
-    whole = as_one.verdict
+    whole = _check(history, shared, engine, False, allowance).verdict
     if whole is result.verdict:
         return result
-    if whole is not Verdict.UNKNOWN and keeps_keys(model, history.columns.kinds):
-        return as_one
     by_key = f"{result.verdict} if each key has a state of its own"
     question = "say per_key=True or per_key=False in Model(...)"
     if Verdict.UNKNOWN in (whole, result.verdict):

@@ -5,7 +5,7 @@ twice, since nothing can be concluded from one that returns something else the s
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import fields, replace
 from inspect import signature
 from typing import Any
@@ -24,7 +24,6 @@ ALWAYS_TWICE, TWICE_EVERY = 32, 16  # the first calls are all made twice, then o
 MOST_PLAIN = 100_000  # operations that are kept as they were recorded
 AS_RECORDED = PLAIN - {Boolean}
 PROBED_KINDS, PROBES = 100, 400
-UNUSED_KEY = 918_273
 PACKAGE = __name__.removesuffix("guard")
 
 
@@ -112,16 +111,6 @@ def probe(model: Model, kinds: Sequence[Operation], states: Iterable[State]) -> 
             if asked > PROBES:
                 return
             step.probe(state, kind)
-
-
-def keeps_keys(model: Model, kinds: Sequence[Operation]) -> bool:
-    """Return whether a user's step puts the key of an operation into the state, whatever that key is."""
-    for kind in filter(model.is_relevant, kinds[:PROBED_KINDS]):
-        key = UNUSED_KEY if isinstance(kind.key, int) else str(UNUSED_KEY)
-        with suppress(ModelError):  # the step may know which keys there are
-            if str(key) in repr(snapshot(model.step(model.initial, msgspec.structs.replace(kind, key=key)))):
-                return True
-    return False
 
 
 class _Plain:
