@@ -67,7 +67,8 @@ class Option(msgspec.Struct, frozen=True):
         if self.choices and value not in self.choices:
             return f"{short(str(value))}: must be one of {', '.join(self.choices)}"
         if isinstance(value, int | float) and self.kind is not bool and not self._is_in_range(value):
-            return f"{value:.12g}: must be {self._range()}"
+            said = short(str(value)) if isinstance(value, int) else f"{value:.12g}"  # an int may exceed every float
+            return f"{said}: must be {self._range()}"
         if self.word is not None and isinstance(value, str) and value != self.word:
             return f"{short(value)}: must be {self._range()}, or {self.word}"
         if self.parse is not None:

@@ -208,6 +208,7 @@ def memory(tmp_path) -> Iterator[Path]:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(3100)  # hundreds of cases each
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_no_field_of_a_file_reaches_beyond_the_store(template, memory, kind):
     tried = list(cases(template, kind))
