@@ -25,13 +25,15 @@ if sys.argv[2:] == ["daemon"]:
     if os.fork(): os._exit(0)
     os.setsid()
     if os.fork(): os._exit(0)
-values = {}
+values, has_lost = {}, os.path.exists("written")
 class Register(BaseHTTPRequestHandler):
     def do_GET(self):
         self.answer(values.get(self.path))
     def do_PUT(self):
+        if has_lost: return self.send_error(503)
         values[self.path] = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.answer(None)
+        open("written", "w").close()
         if values[self.path] > 3: open("served", "w").close()
     def answer(self, value):
         self.send_response(200)
@@ -43,7 +45,10 @@ HTTPServer(("", int(sys.argv[1])), Register).serve_forever()
 """
 COMMANDS = {
     "follows the log of a daemon": "{server} daemon; exec tail -f /dev/null",
-    "starts Redis as a daemon": "redis-server --port {port} --protected-mode no --save '' --daemonize yes; sleep 600",
+    "starts Redis as a daemon": (
+        "redis-server --port {port} --protected-mode no --save '' --daemonize yes"
+        " $([ -e started ] && echo --min-replicas-to-write 1); touch started; sleep 600"
+    ),
     "leaves a daemon behind": "{server} daemon",
     "leaves a background process behind": "{server} & sleep 1",
     "finds its port taken": "{python} -m http.server {port} & sleep 1; exec {server}",
@@ -53,7 +58,7 @@ COMMANDS = {
 
 
 class Memory(System):
-    """A register that forgets everything when it is killed."""
+    """A register that forgets everything when it is killed. It then refuses writes, which could hide the loss."""
 
     settings = {"command": list(COMMANDS)}  # noqa: RUF012
 
