@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Event, History, Operation, formats
 from splitbrain.checkers.formats import jsonl
+from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.values import Boolean
 
 MS = 1_000_000
@@ -34,7 +35,12 @@ def read_again(random: Random, history: History, path: Path) -> tuple[History, s
         events = [replace(event, index=random.randrange(9)) for event in events]
         lacks = random.randrange(len(events))
         events[lacks] = replace(events[lacks], index=random.choice([-1, None]))
-    found = _written_and_read(random, events, path)
+    try:
+        found = _written_and_read(random, events, path)
+    except HistoryError as error:
+        if "only completions say what was written" not in str(error):
+            raise
+        return history, ""  # Jepsen's formats cannot say that every update of a kind wrote nil
     return found, _misplaced(history, found)
 
 
