@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+_REAP_S = 5.0
 _POLL_S = 0.002
 
 
@@ -126,6 +127,9 @@ class Process:
 
     def adopt(self, child: subprocess.Popen[bytes]) -> None:
         """Make a child of ours, which has just been started, the process."""
+        if self._child is not None:  # it may still be exiting, and would stay a zombie
+            with suppress(subprocess.TimeoutExpired):
+                self._child.wait(_REAP_S)
         self._child = child
         self._remember(child.pid)
 
