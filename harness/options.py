@@ -6,6 +6,7 @@ To add an option, add a field to `Settings` and read it from the `Test` where it
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Collection, Mapping
 from types import NoneType
 from typing import Annotated, Final, get_args, get_origin
@@ -67,7 +68,7 @@ class Option(msgspec.Struct, frozen=True):
         if self.choices and value not in self.choices:
             return f"{short(str(value))}: must be one of {', '.join(self.choices)}"
         if isinstance(value, int | float) and self.kind is not bool and not self._is_in_range(value):
-            said = short(str(value)) if isinstance(value, int) else f"{value:.12g}"  # an int may exceed every float
+            said = short(str(value)) if abs(value) > sys.float_info.max else f"{value:.12g}"
             return f"{said}: must be {self._range()}"
         if self.word is not None and isinstance(value, str) and value != self.word:
             return f"{short(value)}: must be {self._range()}, or {self.word}"
