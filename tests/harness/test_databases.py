@@ -41,7 +41,8 @@ def start(system, env, directory, *options):
     if reason is not None:
         pytest.skip(reason)
     command = ["run", "--system", system, "--env", env, "--nodes", "3", "--directory", str(directory), *options]
-    return subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=300)
+    # The first run in Docker builds an image with the database, which takes minutes on a busy machine.
+    return subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=680)
 
 
 def run(system, env, directory, *options):
