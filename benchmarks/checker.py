@@ -21,10 +21,11 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from random import Random
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 import numpy as np
 from checker_histories import (
+    Act,
     a_counter,
     a_multi_register,
     a_queue,
@@ -107,7 +108,7 @@ def five() -> Row:
 
 def objects() -> Row:
     """Measure three valid histories of each model whose values repeat, so that it has to be searched."""
-    makers = {
+    makers: dict[str, tuple[Callable[[Random], Act], int, int]] = {
         "multi-register": (partial(a_multi_register, registers=5, values=5), 1000, 10),
         "set": (partial(a_set, elements=10), 1000, 10),
         "queue": (partial(a_queue, name="queue", values=3), 200, 5),
@@ -167,9 +168,10 @@ def deep() -> Row:
 
 def as_read(operations: list[Operation]) -> History:
     """Return the history of ok and unfinished operations in the form that reading a file gives it."""
+    events: list[tuple[float | None, Literal["invoke", "ok"], Operation, object]]
     events = [(one.call_time, "invoke", one, one.value) for one in operations]
     events += [(one.return_time, "ok", one, one.result) for one in operations if one.status == "ok"]
-    events.sort(key=lambda event: event[0])
+    events.sort(key=lambda event: event[0] or 0)
     return History.of_events(
         Event(type=kind, process=one.process, f=one.f, key=one.key, value=value) for _, kind, one, value in events
     )
