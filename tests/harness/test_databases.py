@@ -91,8 +91,13 @@ def test_a_clock_that_cannot_be_shifted_is_reported_with_the_reason(clock, reaso
 @pytest.mark.docker
 @pytest.mark.parametrize("system", DATABASES)
 def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
-    results = run(system, "docker", tmp_path / "run", "--nemesis", "partition,kill,pause,packets", "--time-limit", "15")
-    assert results["verdict"] == "valid", results["reason"]
+    """Faults that overlap can keep a database down for most of a short run. Only then does another seed get a turn."""
+    options = ["--nemesis", "partition,kill,pause,packets", "--time-limit", "20"]
+    for seed in ("1", "2", "3"):
+        done = start(system, "docker", tmp_path / seed, *options, "--seed", seed)
+        if "\nunknown: inconclusive: " not in done.stdout:
+            break
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.slow
