@@ -75,22 +75,15 @@ def unavailable() -> str | None:
         directory = state_directory() / "ledger"
     except UsageError as error:
         return str(error)
-    made: list[Path] = []
+    # No directory is made: removing it again would take it away from a run that starts at the same time.
+    nearest = next(filter(os.path.lexists, [directory, *directory.parents]))
     try:
-        for path in [*reversed(directory.parents), directory]:
-            if not path.exists():
-                path.mkdir()
-                made.append(path)
-        with tempfile.TemporaryFile(dir=directory) as file:
+        with tempfile.TemporaryFile(dir=nearest) as file:
             file.write(b"\n")
             file.flush()
             os.fsync(file.fileno())
     except OSError as error:
         return _reason(directory, error)
-    finally:
-        for path in reversed(made):
-            with suppress(OSError):  # meanwhile another run has a ledger there
-                path.rmdir()
     return None
 
 

@@ -341,6 +341,23 @@ def test_without_a_place_for_a_ledger_no_fault_may_be_applied(tmp_path, monkeypa
         FileLedger(RUN)
 
 
+def test_the_first_runs_on_a_machine_can_start_together(monkeypatch):
+    mkdir = Path.mkdir
+
+    def after_another_run(path, *arguments, **options):
+        os.makedirs(path, exist_ok=True)
+        mkdir(path, *arguments, **options)
+
+    monkeypatch.setattr(Path, "mkdir", after_another_run)
+    assert ledger_module.unavailable() is None
+    FileLedger(RUN).close(clean=True)
+
+
+def test_no_ledger_can_be_kept_behind_a_broken_link(tmp_path):
+    (tmp_path / "state").symlink_to(tmp_path / "gone")
+    assert "set SPLITBRAIN_STATE" in ledger_module.unavailable()
+
+
 def test_the_state_is_where_the_variables_say(monkeypatch):
     monkeypatch.delenv("SPLITBRAIN_STATE")
     monkeypatch.setenv("XDG_STATE_HOME", "/xdg")
