@@ -122,10 +122,11 @@ class NodeTree(Node):
         self._remember(answer["pid"])
 
     def _ends(self) -> Iterable[tuple[int, int]]:
+        # A keeper that has ended without a word about its command was killed with it. Its records are read after
+        # looking at it, since it may write one and end in between.
+        last = _lines(self.pid_file)[-1:] if self.state() is None and self._keeper.state() is None else []
         daemons = [(pid, status) for pid, status in _statuses(self._orphans) if pid in self.servers]
         ends = [*daemons, *_statuses(self._record)]
-        # A keeper that has ended without a word about its command was killed with it.
-        last = _lines(self.pid_file)[-1:] if self.state() is None and self._keeper.state() is None else []
         unrecorded = [int(line.split()[0]) for line in last]
         return [*ends, *((pid, -signal.SIGKILL) for pid in unrecorded if pid not in dict(ends))]
 

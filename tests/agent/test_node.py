@@ -116,6 +116,17 @@ def test_how_a_node_ended_by_itself_is_known(node: NodeTree, command: str, ended
     assert seen[1:4] == ended
 
 
+def test_a_node_that_ends_while_it_is_looked_at_is_not_taken_for_killed(node, tmp_path, monkeypatch):
+    start(node, "until [ -e go ]; do :; done; exit 3")
+
+    def end_now():
+        (tmp_path / "go").touch()
+        eventually("its keeper has ended", lambda: node._keeper.state() is None, DEADLINE_S)
+
+    monkeypatch.setattr(node, "state", end_now)
+    assert [ending.code for ending in node.endings()] == [3]
+
+
 def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node: NodeTree) -> None:
     start(node, "exec sleep 600")
     state = node.state()
