@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 import threading
+import warnings
 from collections.abc import Callable
 from importlib import import_module
 from typing import NamedTuple
@@ -107,6 +108,8 @@ def main() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
         signal.signal(signal.SIGHUP, signal.default_int_handler)
+    # A signal can fall between making a coroutine and starting it. Warnings in a user's own code are still shown.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning, r"splitbrain\.harness\.")
     gc.set_threshold(_COLLECT_AFTER)
     streams = Streams()
     try:

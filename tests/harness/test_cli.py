@@ -345,6 +345,28 @@ def test_an_interrupted_run_exits_with_130_and_keeps_its_history(tmp_path, split
     assert "verdict        interrupted: a signal stopped it" in splitbrain("show", history.parent.resolve())[1]
 
 
+SIGNAL_BEFORE_A_TASK_STARTS = """
+import signal
+from splitbrain.harness.cli import main
+from splitbrain.harness.environments.sim.loop import Loop
+
+def spawn(loop, coroutine, spawn=Loop.spawn):
+    if loop.now_ns > 0:
+        signal.raise_signal(signal.SIGTERM)
+    return spawn(loop, coroutine)
+
+Loop.spawn = spawn
+main()
+"""
+
+
+def test_a_signal_just_before_a_task_starts_prints_no_warning(tmp_path):
+    command = [sys.executable, "-c", SIGNAL_BEFORE_A_TASK_STARTS, "run", "--env", "sim"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode == 130, done.stderr
+    assert "Warning" not in done.stderr
+
+
 def test_a_run_that_was_killed_leaves_a_history_that_can_be_checked(tmp_path, splitbrain):
     process, history = started(tmp_path / "store")
     process.kill()
