@@ -1,6 +1,9 @@
 """The system `zookeeper`: each register is a znode, and its version is that of the znode.
 
 Every server answers reads from its own copy, which may be behind. A `sync` before the read lets it catch up.
+
+ZooKeeper 3.8.0 can lose acknowledged writes when a follower that rejoins is sent the transactions it has missed
+(docs/systems.md). With `rejoin=snapshot` it is sent a snapshot instead.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ class ZooKeeper(System):
     about = "the coordination service of Kafka, HBase and others"
     workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS)
     versions = COUNTED
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("sync", "local")}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("sync", "local"), "rejoin": ("diff", "snapshot")}
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
     libraries: ClassVar[Sequence[str]] = ("kazoo",)
     has_leader = True
@@ -56,7 +59,8 @@ class ZooKeeper(System):
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         quick = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]  # to start, on few processors
-        return ["java", *quick, "-cp", _JARS, "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"]
+        rejoin = ["-Dzookeeper.forceSnapshotSync=true"] if self.tuning["rejoin"] == "snapshot" else []
+        return ["java", *quick, *rejoin, "-cp", _JARS, "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"]
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return what the node reports, with its leader: a follower does not name it, so the others are asked."""

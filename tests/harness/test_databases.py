@@ -20,6 +20,8 @@ DATABASES = {
     "nats": "/usr/sbin/nats-server",
 }
 """A file that each installs."""
+WORKAROUNDS = {"zookeeper": ["--tuning", "rejoin=snapshot"]}
+"""ZooKeeper 3.8.0 really loses writes in a few runs of a hundred: see docs/systems.md."""
 STALE = ["--nemesis", "partition:interval=3,packets:delay:interval=3", "--time-limit", "6"]
 LOST = ["--workload", "set", "--nemesis", "partition:leader:interval=10", "--time-limit", "20"]
 """Options with which clients usually meet a stale copy, or miss what a new leader never had."""
@@ -54,7 +56,8 @@ def run(system, env, directory, *options):
 
 @pytest.mark.parametrize("system", sweep(["redis", "etcd", "postgresql", "zookeeper", "nats"], few=1))
 def test_a_database_holds_in_a_partition(system, tmp_path):
-    results = run(system, "local", tmp_path / "run", "--nemesis", "partition", "--interval", "1", "--time-limit", "4")
+    options = ["--nemesis", "partition", "--interval", "1", "--time-limit", "4", *WORKAROUNDS.get(system, ())]
+    results = run(system, "local", tmp_path / "run", *options)
     assert results["verdict"] == "valid", results["reason"]
     assert results["operations"]["ok"] > 50
 
@@ -92,7 +95,7 @@ def test_a_clock_that_cannot_be_shifted_is_reported_with_the_reason(clock, reaso
 @pytest.mark.parametrize("system", DATABASES)
 def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
     """Faults that overlap can keep a database down for most of a short run. Only then does another seed get a turn."""
-    options = ["--nemesis", "partition,kill,pause,packets", "--time-limit", "20"]
+    options = ["--nemesis", "partition,kill,pause,packets", "--time-limit", "20", *WORKAROUNDS.get(system, ())]
     for seed in ("1", "2", "3"):
         done = start(system, "docker", tmp_path / seed, *options, "--seed", seed)
         if "\nunknown: inconclusive: " not in done.stdout:
@@ -109,6 +112,15 @@ def test_a_weak_setting_is_caught(system, tuning, options, tmp_path):
         if results["verdict"] == "invalid":
             return
     pytest.fail(f"never caught; the last run: {results['reason']}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("tuning", "sent"), [([], "diff"), (WORKAROUNDS["zookeeper"], "snapshot")])
+def test_zookeeper_sends_snapshots_to_followers_only_on_request(tuning, sent, tmp_path):
+    start("zookeeper", "local", tmp_path / "run", "--nemesis", "none", "--time-limit", "1", *tuning)
+    logs = "".join(path.read_text() for path in tmp_path.glob("run/n*/node.log"))
+    assert f"Getting a {sent} from" in logs
+    assert ("Getting a diff" in logs) == (sent == "diff")
 
 
 @pytest.mark.slow
