@@ -341,9 +341,11 @@ def test_a_filter_waits_for_its_moment_unless_that_has_passed_or_is_far_ahead(
 ) -> None:
     slept: list[float] = []
     monkeypatch.setattr("splitbrain.harness.agent.filters.time.sleep", slept.append)
-    filters.install("partition", [], at_ns=int((time.time() + ahead_s) * 1e9))
+    now_ns = time.time_ns()
+    monkeypatch.setattr("splitbrain.harness.agent.filters.time.time_ns", lambda: now_ns)
+    filters.install("partition", [], at_ns=now_ns + int(ahead_s * 1e9))
     # Sleeps of a few milliseconds are subprocess waiting for its child.
-    assert [0.1 < seconds <= 0.3 for seconds in slept if seconds > 0.1] == [True] * waits
+    assert [seconds for seconds in slept if seconds > 0.1] == [ahead_s] * waits
 
 
 def test_missing_iptables_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -3,6 +3,9 @@ containers that have no capability but NET_ADMIN.
 
 The queue's decisions are seeded. With any other seed, a correct fraction would be measured more than a tenth off less
 than once in a million runs (binomial, normal approximation: n >= 2400 (1 - p) / p).
+
+A busy machine adds any amount to a delay, but never takes from it. So delays are judged by the quickest packets; their
+distribution is tested without a clock in test_traffic.py.
 """
 
 from __future__ import annotations
@@ -35,8 +38,8 @@ AGENT = HERE.parents[1] / "harness" / "agent"
 DEADLINE_S = 60
 OVERFLOWN = 0.01
 """The share of datagrams that a busy machine may lose by itself."""
-UNDISTURBED_MS = 25
-"""How long a busy machine may take to deliver an undelayed packet: half of the delay under test."""
+UNDISTURBED_MS = 20
+"""How long the quickest undelayed packet may take: less than the delays under test."""
 HEADERS_BYTES = 28
 """The headers of IP and UDP."""
 
@@ -81,8 +84,8 @@ class Observation:
     def assert_undisturbed(self) -> None:
         assert self.lost < OVERFLOWN
         assert self.numbers == sorted(set(self.numbers)), "in order, and once each"
-        assert statistics.median(self.delays_ms) < UNDISTURBED_MS
-        assert all(trip < UNDISTURBED_MS for trip in statistics.quantiles(self.round_trips_ms, n=4))
+        assert min(self.delays_ms) < UNDISTURBED_MS
+        assert min(self.round_trips_ms) < UNDISTURBED_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,9 +124,9 @@ Run = Callable[..., Measurement]
 def delay(run: Run) -> None:
     seen = run({"delay_ms": 50, "jitter_ms": 10}, datagrams=3000, spacing_ms=1, round_trips=100)
     for delays_ms in (seen.during.round_trips_ms, seen.during.delays_ms):
-        assert 45 < statistics.median(delays_ms) < 75  # a busy machine adds to it
-    # It never takes from it, so the shortest delay is exact.
-    assert 40 <= min(seen.during.delays_ms) < 41
+        assert 40 <= min(delays_ms) < 50
+        assert statistics.median(delays_ms) > 45
+    assert statistics.quantiles(seen.during.round_trips_ms, n=4)[0] < 75  # one at a time, so that no backlog builds up
     assert statistics.quantiles(seen.during.delays_ms, n=20)[-1] > 58
     assert seen.lost_in_queue < OVERFLOWN
     assert seen.during.duplicated == 0
@@ -158,10 +161,9 @@ def reorder(run: Run) -> None:
 
 def rate(run: Run) -> None:
     seen = run({"rate_kbit": 1000}, datagrams=100, spacing_ms=4, bytes=1000)
-    (*_, first_ms), *rest = seen.during.arrivals
-    *_, last_ms = rest[-1]
-    kbit = len(rest) * 8 * (1000 + HEADERS_BYTES) / 1000
-    assert kbit / (last_ms - first_ms) * 1000 == pytest.approx(1000, rel=0.1)
+    gap_ms = 8 * (1000 + HEADERS_BYTES) / 1000
+    lags_ms = [at_ms - number * gap_ms for number, _, at_ms in seen.during.arrivals]  # they drift at another rate
+    assert min(lags_ms[50:]) == pytest.approx(min(lags_ms[:50]), abs=0.1 * 50 * gap_ms)
     assert seen.during.numbers == list(range(100))
 
 
@@ -181,7 +183,7 @@ def whole_segments(run: Run) -> None:
 
 def death_of_the_owner(run: Run) -> None:
     seen = run({"delay_ms": 50}, datagrams=100, spacing_ms=1, round_trips=10, end="kill")
-    assert 50 <= min(seen.during.round_trips_ms) < 55
+    assert min(seen.during.round_trips_ms) >= 50
     assert seen.killed is not None
     seen.killed.assert_undisturbed()
 

@@ -39,6 +39,8 @@ MOST_IN_FLIGHT = 200
 """Datagrams without an answer that fit into the buffer of a peer which is not scheduled."""
 RELIEF_S = 0.1
 QUIET_S = 0.5
+STALL_S = 3.0
+"""How long missing datagrams are waited for, since the peer may not have been scheduled."""
 DEADLINE_S = 20.0
 
 
@@ -190,8 +192,8 @@ class Probe:
             sent.append(time.perf_counter())
             self._datagrams.send((first + index).to_bytes(8, "big") + padding)
         self._sequence += count
-        before = -1
-        while before < len(arrivals):
+        before, deadline = -1, time.perf_counter() + STALL_S
+        while before < len(arrivals) or (len({one[0] for one in arrivals}) < count and time.perf_counter() < deadline):
             before = len(arrivals)
             self._collect(time.perf_counter() + QUIET_S, first, sent, arrivals)
         return {"sent": len(sent), "arrivals": arrivals}

@@ -32,6 +32,7 @@ Fields = dict[str, Any]
 
 _LIMIT_S = 60.0
 _POLL_S = 0.05
+_PROMPT_S = 0.2
 _KEY = 1
 
 
@@ -72,8 +73,23 @@ class Stage:
         """Return the leader once all nodes answer and agree."""
         cluster = Cluster(self.environment, self.system)
         assert await cluster.wait_healthy(_LIMIT_S) is None
-        (leader,) = (await cluster.observe()).leaders
-        return leader
+
+        async def only() -> Node | None:
+            leaders = [*(await cluster.observe()).leaders]
+            return leaders[0] if len(leaders) == 1 else None
+
+        return await self.eventually("one node leads", only)
+
+    async def clocks_s(self, node: Node) -> tuple[float, float]:
+        """Return the true time and the node's, from a reply so prompt that they are of about the same moment."""
+
+        async def prompt() -> tuple[float, float] | None:
+            asked_s = self.environment.now_ns() / 1e9
+            node_s = (await self.status(node))["clock_ns"] / 1e9
+            true_s = self.environment.now_ns() / 1e9
+            return (true_s, node_s) if true_s - asked_s < _PROMPT_S else None
+
+        return await self.eventually(f"{node} tells its time promptly", prompt)
 
     async def leader_among(self, nodes: tuple[Node, ...], other_than: Node) -> Node:
         """Return the leader once these nodes agree on one that is not `other_than`."""

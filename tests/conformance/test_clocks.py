@@ -15,23 +15,17 @@ Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 _TOLERANCE_S = 0.25
 
 
-async def reading(stage: Stage, node: Node) -> tuple[float, float]:
-    """Return the true time and the node's, in seconds, at about the same moment."""
-    status = await stage.status(node)
-    return stage.environment.now_ns() / 1e9, status["clock_ns"] / 1e9
-
-
 async def error_s(stage: Stage, node: Node) -> float:
     """Return the difference between the node's clock and the environment's, which have different origins."""
-    true_s, node_s = await reading(stage, node)
+    true_s, node_s = await stage.clocks_s(node)
     return node_s - true_s
 
 
 async def rate(stage: Stage, node: Node) -> float:
     """Return the rate of the node's clock, measured over a second."""
-    true_s, node_s = await reading(stage, node)
+    true_s, node_s = await stage.clocks_s(node)
     await stage.environment.sleep(1.0)
-    later_true_s, later_node_s = await reading(stage, node)
+    later_true_s, later_node_s = await stage.clocks_s(node)
     return (later_node_s - node_s) / (later_true_s - true_s)
 
 

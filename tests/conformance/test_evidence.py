@@ -277,8 +277,8 @@ def test_a_strobed_clock_alternates_between_wrong_and_right(play: Play) -> None:
         stage.need(Capability.CLOCK_RATE)
 
         async def error_s() -> float:
-            status = await stage.status("n1")
-            return float(status["clock_ns"] - stage.environment.now_ns()) / 1e9
+            true_s, node_s = await stage.clocks_s("n1")
+            return node_s - true_s
 
         right_s = await error_s()
         await stage.environment.set_clock("n1", ClockSetting(offset_ms=20_000, strobe_ms=150))

@@ -82,15 +82,16 @@ class Mistaken(System):
         if self.mistake == "typo-in-command":
             path = node.dta
         server = [node.python, "server.py", host, str(port), path, self.mistake]
+        listens = f"until grep -q ':{node.port:04X} ' /proc/net/tcp*; do sleep 0.1; done"
         scripts = {
             "background": "{0} &",
-            "later-background": "{0} & sleep 1",
-            "port-taken": "{1} -m http.server {2} & sleep 0.5; exec {0}",
+            "later-background": "{0} & {3}; sleep 0.5",
+            "port-taken": "{1} -m http.server {2} & {3}; exec {0}",
             "crash": "echo no such option: --clusterr; exit 3",
         }
         if self.mistake not in scripts:
             return server
-        return ["sh", "-c", scripts[self.mistake].format(" ".join(server), node.python, node.port)]
+        return ["sh", "-c", scripts[self.mistake].format(" ".join(server), node.python, node.port, listens)]
 
     def status(self, node, nodes):
         if self.mistake == "typo-in-status":

@@ -50,8 +50,8 @@ COMMANDS = {
         " $([ -e started ] && echo --min-replicas-to-write 1); touch started; sleep 600"
     ),
     "leaves a daemon behind": "{server} daemon",
-    "leaves a background process behind": "{server} & sleep 1",
-    "finds its port taken": "{python} -m http.server {port} & sleep 1; exec {server}",
+    "leaves a background process behind": "{server} & {listens}; sleep 0.5",
+    "finds its port taken": "{python} -m http.server {port} & {listens}; exec {server}",
     "is killed by somebody else": "{server} & {served}; kill -9 $! $$",
     "fails by itself": "{server} & {served}; kill $!; kill -ABRT $$",
 }
@@ -68,7 +68,9 @@ class Memory(System):
     def command(self, node, nodes):
         server = f"{node.python} server.py {node.port}"
         script, served = COMMANDS[self.tuning["command"]], "until [ -e served ]; do sleep 0.1; done"
-        return ["sh", "-c", script.format(server=server, served=served, python=node.python, port=node.port)]
+        listens = f"until grep -q ':{node.port:04X} ' /proc/net/tcp*; do sleep 0.1; done"
+        script = script.format(server=server, served=served, listens=listens, python=node.python, port=node.port)
+        return ["sh", "-c", script]
 
     def client(self, node, nodes):
         if "Redis" in self.tuning["command"]:
@@ -131,7 +133,7 @@ def test_kills_and_pauses_reach_a_daemon(kind, tmp_path):
     ],
 )
 def test_a_server_that_is_not_the_command_is_named_at_once(command, words, tmp_path):
-    results = results_of(LocalEnvironment, command, "kill:interval=60", tmp_path)
+    results = results_of(LocalEnvironment, command, "none", tmp_path)  # an early kill would lose its data
     assert results.verdict == Verdict.UNKNOWN
     assert [word for word in words if word not in results.reason] == []
 
