@@ -4,18 +4,30 @@ Records reach the sink before any message that depends on them leaves; the sink 
 then. `hash` chains over the log, H_i = h(H_{i-1}, term_i, data_i), so two logs that agree at one index agree before it;
 `state_hash` is the register's own chain. Hashes have 48 bits: exact in every JSON reader.
 
-What clients are told is recorded from outside the service, so that a service cannot hide that it answers too early.
+What clients and leaders are told is recorded from outside service and core, so that neither can hide a wrong answer.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Literal
+from zlib import crc32
 
 import msgspec
 
+from splitbrain.raft_impl.codec import encode
 from splitbrain.raft_impl.ready import Role, Transition
-from splitbrain.raft_impl.types import Configuration, Entry, HardState, HeartbeatReply, Message, Reply, Snapshot
+from splitbrain.raft_impl.types import (
+    AppendReply,
+    Configuration,
+    Entry,
+    HardState,
+    HeartbeatReply,
+    Message,
+    Reply,
+    Request,
+    Snapshot,
+)
 
 Kind = Literal[
     "boot",
@@ -24,6 +36,7 @@ Kind = Literal[
     "append",
     "truncate",
     "save",
+    "ack",
     "commit",
     "apply",
     "reply",
@@ -47,7 +60,9 @@ class TraceRecord(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     happens. read: asked_ns and asked_round, when the last of the reads served came in; round, the last one that a
     quorum has answered; answered_by, the nodes that have answered a round after asked_round, this one included.
     config: index of its entry, config, outgoing (the voters that a joint configuration leaves behind), learners.
-    snapshot_save also has the config and outgoing that the snapshot holds.
+    snapshot_save also has the config and outgoing that the snapshot holds. ack: acked_to, the peer that was answered as
+    the leader of this term; index, entry_term of the last entry acknowledged, if any. reply also has session_outcomes:
+    the session, the sequence number and a hash of the outcome of each command.
     """
 
     node: str
@@ -77,6 +92,8 @@ class TraceRecord(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     reads: str | None = None
     clock: str | None = None
     time_ns: int | None = None
+    acked_to: str | None = None
+    session_outcomes: tuple[tuple[int, int, int], ...] | None = None
 
 
 Sink = Callable[[TraceRecord], None]
@@ -110,6 +127,8 @@ class _Asked(msgspec.Struct, frozen=True, gc=False):
     round: int = 0
     index: int = 0
     term: int = 0
+    session: int | None = None
+    sequence: int | None = None
 
 
 def chain(previous: int, number: int, data: bytes) -> int:
@@ -149,6 +168,7 @@ class Tracer:
         self._asked: dict[tuple[int, int], _Asked] = {}
         self._confirmed_round: int | None = None
         self._answered: dict[str, int] = {}  # the last round that each peer has answered to this leader
+        self._followed = (0, "")  # the term and the peer of the last ack
         self._state = Transition("commit", 0, "follower", None, 0, 0)
         self.applied = 0
 
@@ -218,6 +238,25 @@ class Tracer:
         for entry_term, index in self._saving.items():
             self._emit("save", index, entry_term)
 
+    def sent(self, term: int, vote: str | None, messages: Sequence[tuple[str, Message]]) -> None:
+        """Record the acknowledgements that a follower is about to send; of heartbeats, only a leader's first.
+
+        Those of earlier terms are left out, since the log that they speak of may be gone.
+        """
+        acked: dict[str, int] = {}
+        for peer, message in messages:
+            if message.term != term:
+                continue
+            if isinstance(message, AppendReply) and message.success:
+                acked[peer] = max(message.index, acked.get(peer, 0))
+            elif isinstance(message, HeartbeatReply) and message.round and (term, peer) != self._followed:
+                acked.setdefault(peer, 0)
+        for peer, index in acked.items():
+            self._followed = term, peer
+            self._state = Transition("commit", term, "follower", vote, self._state.commit, self._state.last)
+            is_held = index and 0 <= index - self._base < len(self._terms)
+            self._emit("ack", index or None, self._terms[index - self._base] if is_held else None, acked_to=peer)
+
     def applied_entry(self, entry: Entry, state_hash: int) -> None:
         """Record that an entry was applied, and the state it led to."""
         self.applied = entry.index
@@ -260,9 +299,9 @@ class Tracer:
         """Note that a read has come in, and the last round of heartbeats that had begun by then."""
         self._asked[client, request] = _Asked(self._now_ns(), round_begun)
 
-    def proposed(self, client: int, request: int, index: int, term: int) -> None:
+    def proposed(self, client: int, request: Request, index: int, term: int) -> None:
         """Note that a client's command is in this entry."""
-        self._asked[client, request] = _Asked(None, 0, index, term)
+        self._asked[client, request.id] = _Asked(None, 0, index, term, request.session, request.sequence)
 
     def heard(self, peer: str, message: Message) -> None:
         """Note a message of the term that this node leads, whatever the core makes of it."""
@@ -276,6 +315,7 @@ class Tracer:
     def answered(self, replies: Sequence[tuple[int, Reply]]) -> None:
         """Record the replies that are about to be sent, as one record for all that are sent together."""
         read = command = None
+        outcomes = []
         for client, reply in replies:
             asked = self._asked.pop((client, reply.id), None)
             if asked is None:
@@ -284,10 +324,13 @@ class Tracer:
                 read = asked if reply.ok else read
             elif reply.ok or reply.error == "mismatch":
                 command = asked if command is None or asked.index > command.index else command
+                if asked.session is not None and asked.sequence is not None and reply.session is None:
+                    outcome = crc32(encode((reply.ok, reply.value, reply.version)))
+                    outcomes.append((asked.session, asked.sequence, outcome))
             elif reply.definite:
                 self._emit("refuse", asked.index, asked.term)
         if command is not None:
-            self._emit("reply", command.index, command.term)
+            self._emit("reply", command.index, command.term, session_outcomes=tuple(outcomes) or None)
         if read is not None:
             nodes = (self._node, *[peer for peer, number in self._answered.items() if number > read.round])
             self._emit(
@@ -326,6 +369,8 @@ class Tracer:
         answered_by: tuple[str, ...] | None = None,
         reads: str | None = None,
         clock: str | None = None,
+        acked_to: str | None = None,
+        session_outcomes: tuple[tuple[int, int, int], ...] | None = None,
     ) -> None:
         self._seq += 1
         state = self._state
@@ -358,5 +403,7 @@ class Tracer:
                 reads,
                 clock,
                 self._now_ns(),
+                acked_to,
+                session_outcomes,
             )
         )

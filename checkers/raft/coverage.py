@@ -9,7 +9,7 @@ _KINDS: Mapping[str, tuple[Finding, ...]] = {
     "vote": (Finding.ELECTED_BY_FEW,),
     "become_leader": (),
     "append": (Finding.ELECTED_WITHOUT_ENTRY, Finding.CONFLICT_WITH_SNAPSHOT, Finding.REPLIED_FOR_OTHER_ENTRY),
-    "save": (Finding.COMMITTED_BY_FEW,),
+    "save": (Finding.COMMITTED_BY_FEW, Finding.ACKED_UNSAVED),
     "commit": (Finding.READ_TOO_EARLY, Finding.TWO_CHANGES),
     "apply": (Finding.REPLIED_BEFORE_APPLYING, Finding.READ_BEFORE_APPLYING),
 }

@@ -100,6 +100,9 @@ class Elections:
                     self._check_complete(leader, record)
         return True
 
+    def leader(self, term: int) -> Leader | None:
+        return self._leaders.get(term)
+
     def won(self, term: int) -> int:
         """Return the place of the record of the election in that term; 0 if there is none."""
         leader = self._leaders.get(term)

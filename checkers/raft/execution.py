@@ -21,6 +21,7 @@ class Execution:
         self._applied = FirstRecords()  # hash and state hash
         self._hashes_only, self._terms_only = FirstRecords(), FirstRecords()  # of records that say less
         self._refused: dict[tuple[int, int], int] = {}
+        self._sessions: dict[int, tuple[int, int, int]] = {}  # the latest sequence number, its outcome and place
         self._commit_times: list[int] = []
         self._commits: list[Record] = []
 
@@ -84,6 +85,17 @@ class Execution:
         elif applied and applied != self._replication.hash_of(index, record.entry_term or 0):
             places = (self._applied.place(index), record.place)
             self._cluster.report(Finding.REPLIED_FOR_OTHER_ENTRY, places, node=node.name, entry=index)
+        for session, sequence, outcome in record.session_outcomes or ():
+            self._compare_outcome(node, record, session, sequence, outcome)
+
+    def _compare_outcome(self, node: NodeState, record: Record, session: int, sequence: int, outcome: int) -> None:
+        """Check that a session's latest command, if it comes again, is answered as before."""
+        latest, first_outcome, place = self._sessions.get(session, (-1, 0, 0))
+        if sequence > latest:
+            self._sessions[session] = sequence, outcome, record.place
+        elif sequence == latest and outcome != first_outcome:
+            facts = {"node": node.name, "session": session, "sequence": sequence}
+            self._cluster.report(Finding.TWO_OUTCOMES, (place, record.place), **facts)
 
     def refuse(self, node: NodeState, record: Record) -> None:
         """Check that a command which a client was told had failed is never applied, earlier or later, by any node."""

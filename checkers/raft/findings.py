@@ -31,6 +31,8 @@ class Property(Enum):
     OVERLAPPING_MAJORITIES = "Overlapping Majorities", "6"
     ONE_CHANGE = "One Membership Change at a Time", "6"
     LATEST_CONFIGURATION = "Latest Configuration in Use", "6"
+    HONEST_ACKS = "Truthful Acknowledgements", "5.1, 5.3"
+    EXECUTED_ONCE = "Commands Execute Once", "8"
 
 
 class Finding(Enum):
@@ -217,6 +219,26 @@ class Finding(Enum):
         Property.MONOTONIC_COMMIT,
         "Monotonic Commit Index the commit index of fell from to",
         "the commit index of {node} fell from {before} to {committed}",
+    )
+    FOLLOWED_ANOTHER = (
+        Property.HONEST_ACKS,
+        "Truthful Acknowledgements followed a node that did not win the term",
+        "{node} followed {peer} in term {term}, which another node had won",
+    )
+    ACKED_UNSAVED = (
+        Property.HONEST_ACKS,
+        "Truthful Acknowledgements acknowledged an entry before it was durable",
+        "{node} acknowledged entry {entry} before it was durable",
+    )
+    ACKED_OTHER_ENTRY = (
+        Property.HONEST_ACKS,
+        "Truthful Acknowledgements acknowledged an entry that the leader does not have",
+        "{node} acknowledged its entry {entry} of term {entry_term}, which {peer}, the leader of term {term}, lacks",
+    )
+    TWO_OUTCOMES = (
+        Property.EXECUTED_ONCE,
+        "Commands Execute Once answered a repeated command with another outcome",
+        "{node} answered command {sequence} of session {session}, which came again, with another outcome",
     )
 
     @property

@@ -19,6 +19,9 @@ from splitbrain.checkers.result import Verdict
 TRACE = "trace.jsonl"
 NEED_A_CLOCK = "not checked, since the traces share no clock: what was durable at a commit, and how fresh reads were"
 
+_LISTED_LAST = (Property.HONEST_ACKS, Property.EXECUTED_ONCE)
+"""The first violation is a failure's signature. It must be the same whether or not traces can show these."""
+
 
 class InvariantViolation(msgspec.Struct, frozen=True):
     """A violated property, and the records that show it, each as `<node>/trace.jsonl:<line> <record>`.
@@ -88,7 +91,7 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
         if finding.property not in firsts and finding not in coverage.unfounded():
             words = finding.rule(facts), finding.sentence(facts)
             firsts[finding.property] = InvariantViolation(finding.property, *words, _events(traces, places))
-    violations = tuple(firsts.values())
+    violations = tuple(sorted(firsts.values(), key=lambda one: one.property in _LISTED_LAST))
     if violations:
         reason = f"Raft's invariants do not hold. {violations[0]}."
         return InvariantResult(Verdict.INVALID, reason, violations, records, note)

@@ -32,6 +32,7 @@ class Rules:
             "truncate": replication.truncate,
             "persist": replication.persist,
             "save": replication.save,
+            "ack": replication.ack,
             "commit": self._commit,
             "config": replication.config,
             "apply": execution.apply,

@@ -63,6 +63,8 @@ class Record(msgspec.Struct, gc=False, kw_only=True):
     reads: str | None = None
     clock: str | None = None
     time_ns: int = _ABSENT
+    acked_to: str | None = None
+    session_outcomes: tuple[tuple[int, int, int], ...] | None = None
     place: int = 0
 
 

@@ -24,7 +24,7 @@ from splitbrain.raft_impl.codec import CONFIGURATION_MARK, decode_command, decod
 from splitbrain.raft_impl.types import Entry
 
 TRANSCRIPTS = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
-SHOWN = ("index", "entry_term", "candidate", "vote_term", "config", "outgoing", "learners")
+SHOWN = ("index", "entry_term", "candidate", "vote_term", "config", "outgoing", "learners", "acked_to")
 
 
 def show_entry(entry):
