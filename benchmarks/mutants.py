@@ -99,8 +99,9 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("B14", {"nemesis": "events:sync:commit"}),
     ("B18", {"nemesis": "membership:remove:leader,events:cut:config:interval=0.2", "nodes": 2, "rate": 20}),
     ("B20", {"nemesis": "partition:one,events:sync:snapshot_install", "tuning": "snapshot-entries=20"}),
+    ("N5", {"nemesis": "kill:all,events:replay:commit", "tuning": "max-sessions=4", "rate": 40}),
 )
-"""The options that show each bug, where they differ from `DEFAULTS`. A and B are the files in `patches/`."""
+"""The options that show each bug, where they differ from `DEFAULTS`. A, B and N are the files in `patches/`."""
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.events import ANY, COMMON, FAVOURED
+from splitbrain.harness.nemesis.events import ANY, COMMON, NAMED, RARE
 from splitbrain.harness.nemesis.lookout import Lookout
 from splitbrain.harness.nemesis.operations import Nemesis
 from splitbrain.harness.nemesis.record import Continued, Skipped
@@ -19,14 +19,12 @@ from splitbrain.harness.nemesis.schedule import Deadlines, draw
 from splitbrain.harness.nemesis.script import FaultWindow, Schedule
 from splitbrain.harness.nemesis.specs import RecurringFault
 
-_LONGEST_S = 2.0
-"""Enough for others to elect a leader. Most crashes are far shorter, so that the node is back in the same election."""
+_WAIT_S = 2.0
+"""How long a scheduled strike waits for its record."""
 
 _LEAST_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
-_FAVOUR = 0.35
-_IN_A_ROW = 0.5
-"""The share of strikes after which the next one may come at once, while the node recovers."""
+_FAVOUR = 0.5
 
 
 class Ambush:
@@ -60,22 +58,28 @@ class Ambush:
     async def _at_random(self, fault: RecurringFault, is_alone: bool) -> None:
         """Strike after some of the records. Without other faults, begin after a common one if no rare one comes."""
         random, last_ns, name = self._random, self._run.last_begin_ns, fault.fault.name
-        wanted, pause_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2) / 2
-        await self._sleep(pause_s / 2)
+        wanted, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
+        await self._sleep(interval_s / 4)
+        sequel = None
         while self._after_ns(_RETRY_S) < last_ns:
-            trigger = await self._lookout.next(wanted, min(self._after_ns(pause_s + _RETRY_S), last_ns))
+            trigger = await self._lookout.next(wanted, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns), sequel)
             if trigger is None and is_alone and wanted == ANY:
                 trigger = await self._lookout.next(COMMON, last_ns)
             if trigger is None:
                 continue
+            moment = RARE.get(trigger.kind, NAMED) if wanted == ANY else NAMED
             asked = {**draw(fault, random), "record": trigger.kind}
-            if FAVOURED.get(trigger.kind) in fault.kinds and random.random() < _FAVOUR:
-                asked["kind"] = FAVOURED[trigger.kind]
+            if (favoured := [kind for kind in moment.favoured if kind in fault.kinds]) and random.random() < _FAVOUR:
+                asked["kind"] = random.choice(favoured)
+            if trigger.kind == sequel:
+                asked["kind"] = "power"
+            # A killed node finds its unsynced writes in the page cache, and may take them for durable.
+            sequel = "boot" if asked["kind"] == "kill" and "power" in fault.kinds else None
             if isinstance((await self._nemesis.start(name, asked, trigger=trigger)).value, Skipped):
                 continue
-            await self._stop_after(name, _LEAST_S.get(str(asked["kind"]), 1e-3) + random.random() ** 3 * _LONGEST_S)
-            if random.random() > _IN_A_ROW:
-                await self._sleep(random.random() * pause_s)
+            longest_s = 0 if asked["kind"] == "replay" else moment.longest_s
+            await self._stop_after(name, _LEAST_S.get(str(asked["kind"]), 1e-3) + random.random() ** 3 * longest_s)
+            self._lookout.ignore(trigger.kind, self._after_ns(random.random() * moment.rest_intervals * interval_s))
 
     async def _as_scheduled(self, windows: Sequence[FaultWindow]) -> None:
         """Strike at these times. A strike that is not resolved waits for its record, and then lasts as long."""
@@ -84,7 +88,7 @@ class Ambush:
             if not await self._sleep_until(begin_ns):
                 return
             if window.resolved is None:
-                until_ns = min(self._after_ns(_LONGEST_S), self._run.end_ns)
+                until_ns = min(self._after_ns(_WAIT_S), self._run.end_ns)
                 trigger = await self._lookout.next(str(window.asked["record"]), until_ns)
                 begin_ns = self._environment.now_ns()
             await self._nemesis.start(window.fault, window.asked, window.resolved, trigger)

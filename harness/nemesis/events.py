@@ -21,26 +21,46 @@ from splitbrain.harness.nemesis.pause import Paused
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import NothingToHit, View
 
-ANY: Final = "any"
-RARE: Final[Mapping[str, float]] = {
-    "truncate": 0.7,
-    "config": 0.2,
-    "snapshot_install": 0.8,
-    "snapshot_save": 0.03,
-    "become_leader": 0.3,
-    "vote": 0.08,
-    "boot": 0.2,
-}
-"""The kinds of records that `ANY` means, with the chance that one is taken. Some come at all nodes at once."""
 
-FAVOURED: Final = {"config": "cut", "become_leader": "cut", "vote": "replay", "snapshot_save": "kill"}
-"""The strike that tests most after a record: what a leader has just appended reaches nobody, for example."""
+class Moment(msgspec.Struct, frozen=True):
+    """How to strike after one kind of record.
+
+    `chance` is that a record is taken: some come at all nodes at once. `favoured` are the strikes that test most there.
+    After a strike, records of its kind are ignored for up to `rest_intervals`, or they would crowd out rarer ones.
+    """
+
+    chance: float
+    favoured: tuple[str, ...]
+    rest_intervals: float
+    longest_s: float
+
+
+_ELECTION_S = 2.0
+"""Enough for others to elect a leader. Most crashes are far shorter, so that the node is back in the same election."""
+
+_REBOOT_S = 0.1
+"""Where the node's recovery is what is tested, it need not stay down."""
+
+ANY: Final = "any"
+RARE: Final[Mapping[str, Moment]] = {
+    "truncate": Moment(0.7, ("sync", "kill"), 0, _REBOOT_S),
+    "config": Moment(0.2, ("cut", "cut", "kill"), 0.5, _ELECTION_S),
+    "snapshot_install": Moment(0.9, ("sync",), 0, _REBOOT_S),
+    "snapshot_save": Moment(0.2, ("kill", "replay", "replay"), 1, _REBOOT_S),
+    "become_leader": Moment(0.3, ("cut", "replay"), 1, _ELECTION_S),
+    "vote": Moment(0.3, ("replay",), 0.2, _ELECTION_S),
+    "boot": Moment(0.3, ("power", "replay"), 0.1, _REBOOT_S),
+}
+"""The kinds of records that `ANY` means."""
 
 COMMON: Final = "commit"
 """A record that comes even if nothing disturbs the cluster."""
 
-_MOST_STEPS = 4
-"""A sync saves a snapshot, the log and the directory at most; further steps belong to the next one."""
+NAMED: Final = Moment(1, (), 0.25, _ELECTION_S)
+"""For the common record, and for one that the user asks for."""
+
+_MOST_STEPS = 5
+"""Installing a snapshot takes most: the old segment, the directory, the snapshot, the new segment, the directory."""
 
 _SYNC_S = 0.06
 """How long a node gets to reach the step."""

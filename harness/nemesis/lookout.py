@@ -27,12 +27,16 @@ class Lookout:
         self._seen: deque[tuple[Node, str, int]] = deque(maxlen=_REMEMBERED)
         self._news: Future[None] | None = None
         self._followed: set[str] = set()
+        self._ignored_until_ns: dict[str, int] = {}
         self._is_closed = False
 
-    async def next(self, wanted: str, until_ns: int) -> Trigger | None:
-        """Return a record that was written just now; None if none is before the deadline."""
+    async def next(self, wanted: str, until_ns: int, surely: str | None = None) -> Trigger | None:
+        """Return a record that was written just now; None if none is before the deadline.
+
+        Of those that are wanted, only some are taken, unless they are of the kind `surely`.
+        """
         environment = self._environment
-        chances = RARE if wanted == ANY else {wanted: 1.0}
+        chances = {kind: moment.chance for kind, moment in RARE.items()} if wanted == ANY else {wanted: 1.0}
         if self._followed != chances.keys() and not self._is_closed:
             self._followed = set(chances)
             environment.follow(list(chances), self._note)
@@ -45,11 +49,17 @@ class Lookout:
                 await self._news
                 continue
             node, kind, time_ns = self._seen.popleft()
-            if environment.now_ns() - time_ns <= stale_ns and self._random.random() < chances.get(kind, 0):
+            if kind not in chances or environment.now_ns() - time_ns > stale_ns:
+                continue
+            is_ignored = time_ns < self._ignored_until_ns.get(kind, 0)
+            if kind == surely or (not is_ignored and self._random.random() < chances[kind]):
                 # Never at the very instant of the record: a schedule could not say which of the two comes first.
                 await environment.sleep(max(1e-6, self._random.random() ** 4 * _SPREAD_S))
                 return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6)
         return None
+
+    def ignore(self, kind: str, until_ns: int) -> None:
+        self._ignored_until_ns[kind] = until_ns
 
     def close(self) -> None:
         self._is_closed = True

@@ -48,12 +48,19 @@ class HistoryFile:
     def events(self, first: int = 0) -> list[Event]:
         """Return all events, or those from index `first` on. Each is read from the file once."""
         self._write()
+        return self._written()[first:]
+
+    def peek(self) -> list[Event]:
+        """Return all events without writing any. The digest depends on when batches are written."""
+        return self._written() + self._unwritten
+
+    def _written(self) -> list[Event]:
         with self._path.open("rb") as file:
             file.seek(self._read_size)
             new = [*map(_decode, file)]
             self._read += new
             self._read_size = file.tell()
-        return self._read[first:]
+        return self._read
 
     def close(self) -> None:
         """Write what is left, and close the file. Raises `EnvironmentFailure` if the end of the history is lost."""

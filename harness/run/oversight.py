@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import takewhile
 
 from splitbrain.checkers.history import NEMESIS, Event
@@ -52,10 +52,12 @@ async def killed_by_others(environment: Environment) -> str | None:
     return f"{told}, which the harness did not send: perhaps the machine ran out of memory"
 
 
-def is_down(events: Sequence[Event], now_ns: int) -> bool:
+def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ()) -> bool:
     """Return whether a cluster that has served has not done so for a while, although clients have tried."""
     has_failed = False
     for event in reversed(events):
+        if event.f in ignored:
+            continue
         if is_answer(event):
             return has_failed and now_ns - event.time > _SILENCE_NS
         has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")

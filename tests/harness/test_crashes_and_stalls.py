@@ -11,6 +11,7 @@ from splitbrain.harness.run.judge import Findings, judge
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
+from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.node import Node
 
 S = 10**9
@@ -129,3 +130,15 @@ def test_the_bank_finds_a_transaction_that_fails_halfway(monkeypatch):
 def test_a_change_of_membership_is_not_over_while_there_are_learners():
     nemesis = "membership:interval=1,partition:interval=1,kill:leader:lasting"
     assert simulate(nodes=3, rate=40, time_limit=20, seed=27, nemesis=nemesis).verdict != "invalid"
+
+
+def test_all_faults_leave_a_stuck_leader_alone_until_it_is_noticed(monkeypatch):
+    propose = RaftCore.propose
+    monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.term % 5 else None)
+    verdicts = [simulate(seed=seed, nemesis="all", time_limit=40, rate=10).verdict for seed in range(8)]
+    assert verdicts.count("invalid") >= 6
+
+
+def test_a_leader_that_would_send_empty_requests_until_memory_runs_out_crashes(monkeypatch):
+    monkeypatch.setattr(Log, "batch", lambda log, first, last, _: (log.between(first, min(last, 20)), 0))
+    assert "sent again without end" in simulate(**SHORT).results.checks["exits"].reason

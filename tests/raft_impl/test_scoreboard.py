@@ -46,6 +46,13 @@ def test_every_patch_still_applies_and_is_found():
     assert [row["mutant"] for row in found["mutants"] if row["checks"]] == [patch.stem for patch in PATCHES]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", ["A2", "A13", "A15", "B1", "B2", "B11", "B12", "B14", "B20"])
+def test_a_patch_is_still_found_without_options_chosen_for_it(bug):
+    (patch,) = [patch for patch in PATCHES if patch.name.startswith(f"{bug}-")]
+    assert scoreboard("--patch", patch, "--plain", "--seeds", 20, "--sound", 0)["missed"] == []
+
+
 def test_a_patch_that_no_longer_applies_is_not_missed_but_a_harmless_one_is(tmp_path):
     stale, harmless = tmp_path / "stale.patch", tmp_path / "harmless.patch"
     stale.write_text("--- a/raft_impl/log.py\n+++ b/raft_impl/log.py\n@@ -1 +1 @@\n-no such line\n+nor this\n")

@@ -37,11 +37,18 @@ def test_a_strike_comes_within_two_milliseconds_of_its_record(record, tmp_path):
         assert row.proved
 
 
+def test_frequent_records_do_not_crowd_out_rare_ones():
+    options = {**SMALL, "time_limit": 40, "interval": 5, "tuning": "snapshot-entries=2"}
+    run = simulate(seed=1, **options, nemesis="events,partition:one")
+    records = [window.resolved["record"] for window in run.schedule if window.fault == "events"]
+    assert records.count("snapshot_install") > records.count("snapshot_save") / 2 > 0
+
+
 def test_the_power_fails_at_every_step_of_a_sync():
     run = simulate(seed=1, **{**SMALL, "time_limit": 40, "interval": 0.2}, nemesis="events:sync:vote,transfer")
     steps = [window.resolved["step"] for window in run.schedule if window.fault == "events"]
     reached = {step for step, row in zip(steps, strikes(run), strict=True) if "syncs_interrupted" in row.evidence}
-    assert set(steps) == {1, 2, 3, 4}
+    assert set(steps) == {1, 2, 3, 4, 5}
     assert len(reached) > 1
     assert run.verdict != "invalid", run.reason
 
