@@ -21,7 +21,7 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from random import Random
-from typing import Literal, TypeVar
+from typing import TypeVar
 
 import numpy as np
 from checker_histories import (
@@ -33,14 +33,17 @@ from checker_histories import (
     a_store,
     blind,
     never_written,
+    overwritten,
     register_history,
     simulated,
     stale,
     swapped,
+    unspoiled,
 )
+from checker_models import OBJECTS, events_of, valid, with_wrong_reply
 from msgspec import UNSET
 
-from splitbrain.checkers import Budget, Event, History, Model, Operation, check, formats, models
+from splitbrain.checkers import Budget, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import KeyDecisions
 from splitbrain.checkers.engines import register as unique_register
@@ -54,32 +57,37 @@ from splitbrain.checkers.loops.register_kernel import NEVER
 REPEATS = 3
 TIMEOUT_S = 10
 BUDGET = Budget(seconds=TIMEOUT_S)
-ENOUGH_S = 0.1  # spent on one history, after which it is not repeated
-CORPUS = Path(os.environ.get("SPLITBRAIN_CORPUS", Path(__file__).parents[2] / "shared" / "corpus")) / "porcupine"
+ENOUGH_S = 1.0  # spent on one history, after which it is not repeated
+CORPUS = os.environ.get("SPLITBRAIN_CORPUS")
 NUMBERS = {"read": 0, "write": 1, "cas": 2, "get": 3, "put": 4, "append": 5}
 NUMBERS |= {"add": 6, "enqueue": 6, "push": 6, "remove": 7, "dequeue": 8, "pop": 8}
 VERDICTS = {Answer.LINEARIZED: "valid", Answer.REFUTED: "invalid", Answer.EXHAUSTED: "unknown"}
+Spoil = Callable[[Random, list[Operation]], list[Operation]]
 Row = dict[str, object]
 T = TypeVar("T")
 
 
 def main() -> None:
     """Print one JSON object with a list of rows and a summary for every requested family."""
-    families = {one.__name__: one for one in (etcd, kv, objects, five, crowded, queues, million, deep, unique, memory)}
+    every = etcd, kv, objects, five, crowded, queues, million, deep, proofs, unique, memory
+    families = {one.__name__: one for one in every}
     json.dump({name: families[name]() for name in sys.argv[1:] or families}, sys.stdout, indent=1)
     print()
 
 
+def public(pattern: str) -> list[Path]:
+    found = sorted(Path(CORPUS, "porcupine").glob(pattern)) if CORPUS else []
+    return found or sys.exit(f"set SPLITBRAIN_CORPUS to a folder with Porcupine's test data as porcupine/{pattern}")
+
+
 def etcd() -> Row:
     """Measure the 102 logs of a cas register."""
-    return compared(
-        [(path.name, formats.read(path), "cas-register") for path in sorted(CORPUS.glob("jepsen-etcd/*.log"))]
-    )
+    return compared([(path.name, formats.read(path), "cas-register") for path in public("jepsen-etcd/*.log")])
 
 
 def kv() -> Row:
     """Measure the key-value histories by key, and those of ten clients with all keys in one state."""
-    files = {path.stem: formats.read(path) for path in sorted(CORPUS.glob("kv/*.txt"))}
+    files = {path.stem: formats.read(path) for path in public("kv/*.txt")}
     by_key = compared([(name, history, "kv") for name, history in files.items()])
     whole = compared([(name, history, "kv-unsplit") for name, history in files.items() if name.startswith("c10")])
     return {"by key": by_key, "unsplit": whole}
@@ -87,11 +95,7 @@ def kv() -> Row:
 
 def five() -> Row:
     """Measure a cas register of five values: 10 to 30 clients, up to 240 crashed operations, valid and invalid."""
-    kinds: dict[str, Callable[[Random, list], list]] = {  # type: ignore[type-arg]
-        "good": lambda _, operations: operations,
-        "never": never_written,
-        "stale": stale,
-    }
+    kinds: dict[str, Spoil] = {"good": unspoiled, "never": never_written, "stale": stale}
     histories = []
     for count in (300, 1000):
         for clients in (10, 20, 30):
@@ -125,16 +129,30 @@ def objects() -> Row:
 
 
 def crowded() -> Row:
-    """Measure a cas register of five values with many clients: 20 valid histories each, and 20 with a stale read."""
+    """Measure a cas register of five values with many clients, in 20 histories of each kind.
 
-    def made(clients: int) -> Iterator[tuple[str, History, str]]:
-        for seed in range(40):
-            random = Random(seed)
-            operations = register_history(random, 600, clients, values=5)
-            spoiled = stale(random, operations) if seed % 2 else operations
-            yield f"seed {seed}", History.of_operations(spoiled), "cas-register"
+    In such a crowd some open write nearly always explains a `stale` read. The last two kinds are certainly invalid.
+    """
 
-    return {f"{clients} clients": alone(made(clients), initial=0) for clients in (80, 128, 256)}
+    def made(clients: int, spoil: Spoil) -> Iterator[tuple[str, History, str]]:
+        for seed in range(20):
+            random = Random(f"{spoil.__name__} {seed}")
+            operations = spoil(random, register_history(random, 600, clients, values=5))
+            yield f"seed {seed}", History.of_operations(operations), "cas-register"
+
+    kinds = product((80, 128, 256), (unspoiled, stale, overwritten, never_written))
+    return {f"{clients} clients, {spoil.__name__}": alone(made(clients, spoil), initial=0) for clients, spoil in kinds}
+
+
+def proofs() -> Row:
+    """Measure every model, valid and with one wrong reply, to compare `seconds proved` with `seconds`."""
+
+    def made(count: int) -> Iterator[tuple[str, History, str]]:
+        for name in OBJECTS:
+            yield name, as_read(operations := valid(name, count)), name.split()[0]
+            yield f"{name}, spoiled", as_read(with_wrong_reply(operations)), name.split()[0]
+
+    return {f"{count} operations": alone(made(count)) for count in (1000, 10_000, 19_000, 45_000, 100_000)}
 
 
 def queues(count: int = 10_000, seeds: int = 3) -> Row:
@@ -152,7 +170,14 @@ def queues(count: int = 10_000, seeds: int = 3) -> Row:
 
 
 def million() -> Row:
-    return queues(10**6, seeds=1)
+    """Measure the same with 10^6 operations, and what one such check allocates, its history included."""
+    random = Random(0)
+    events = list(events_of(simulated(random, a_queue(random, "stack"), 10**6, 20, 0.05)))
+    tracemalloc.start()
+    check(History.of_events(events), "stack")
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    return {**queues(10**6, seeds=1), "most bytes": peak}
 
 
 def deep() -> Row:
@@ -168,13 +193,7 @@ def deep() -> Row:
 
 def as_read(operations: list[Operation]) -> History:
     """Return the history of ok and unfinished operations in the form that reading a file gives it."""
-    events: list[tuple[float | None, Literal["invoke", "ok"], Operation, object]]
-    events = [(one.call_time, "invoke", one, one.value) for one in operations]
-    events += [(one.return_time, "ok", one, one.result) for one in operations if one.status == "ok"]
-    events.sort(key=lambda event: event[0] or 0)
-    return History.of_events(
-        Event(type=kind, process=one.process, f=one.f, key=one.key, value=value) for _, kind, one, value in events
-    )
+    return History.of_events(events_of(operations))
 
 
 def compared(histories: list[tuple[str, History, str]], initial: int | None = None) -> Row:
@@ -251,6 +270,11 @@ def summary(rows: list[Row]) -> Row:
         "total proved": sum(float(str(row["seconds proved"])) for row in rows),
         "slowest proved": max(float(str(row["seconds proved"])) for row in rows),
         "geometric mean proved": statistics.geometric_mean(float(str(row["seconds proved"])) for row in rows),
+        "proved in more than twice the time and 0.1 s": [
+            row["name"]
+            for row, own in zip(rows, ours, strict=True)
+            if float(str(row["seconds proved"])) > 2 * own + 0.1
+        ],
         "unknown proved": sum(row["proved"] == "unknown" for row in rows),
     }
     both = [(float(str(row["seconds"])), row["porcupine"]) for row in rows if "porcupine" in row]

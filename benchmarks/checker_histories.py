@@ -86,6 +86,15 @@ def blind(operations: list[Operation]) -> list[Operation]:
     return [replace(one, actual=UNSET) if one.status == "fail" else one for one in operations]
 
 
+def unspoiled(_: Random, operations: list[Operation]) -> list[Operation]:
+    return operations
+
+
+def overwritten(random: Random, operations: list[Operation]) -> list[Operation]:
+    """Return the same with one read, in the last quarter, of a value that was written only before all others."""
+    return [Operation(f="write", value=-1, call_time=-2, return_time=-1), *never_written(random, operations)]
+
+
 def never_written(random: Random, operations: list[Operation]) -> list[Operation]:
     """Return the same with one read, in the last quarter, of a value that was never written."""
     return _spoiled(random, operations, lambda _: -1)

@@ -1,12 +1,14 @@
 """Budgets, and the meter that counts work against them.
 
 The default clock is named here and nowhere else in `checkers`. Every search takes a meter, so that tests can pass a
-clock of their own.
+clock of their own. A mere pass over a long history takes none, and is `paced` instead.
 """
 
 import time
-from collections.abc import Callable, Iterable
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from itertools import chain, islice
 from sys import getsizeof
 from typing import TypeVar
 
@@ -18,11 +20,12 @@ MONOTONIC: Clock = time.monotonic
 
 MOST_STEPS_UNREAD = 16
 SECONDS_UNREAD = 0.02
-ITEMS_UNREAD = 1 << 14
+GRACE_S = 0.25  # to confirm a contradiction after the limit; less than `splitbrain check` waits before it kills
+ITEMS_UNREAD = 1 << 10
 
 
 class SpentError(Exception):
-    """The budget ran out before a history was read. The message says how far reading got."""
+    """The budget ran out in work that has no partial result, such as reading. The message says how far it got."""
 
 
 class Budget(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +45,8 @@ class Meter:
         self.bytes = 0
         self.exhausted: str | None = None
         self.clock = clock
+        self.may_compile = True
+        """Whether the work is worth waiting for the compiler, which no budget can interrupt."""
         self._start = clock()
         self._read_at, self._stride, self._next_read = 0.0, 1, 1
 
@@ -54,6 +59,11 @@ class Meter:
     def seconds_left(self) -> float | None:
         """Seconds until the limit, never negative; None if unlimited."""
         return None if self.budget.seconds is None else max(0.0, self.budget.seconds - self.seconds)
+
+    @property
+    def is_late(self) -> bool:
+        """Whether less time is left than has passed."""
+        return self.budget.seconds is not None and 2 * self.seconds > self.budget.seconds
 
     @property
     def steps_left(self) -> int | None:
@@ -96,18 +106,15 @@ class Meter:
             self._check(self.seconds)
         return self.exhausted is None
 
-    def listed(self, items: Iterable[Item]) -> list[Item] | None:
-        """Return the items, or None if there are many and time runs out while they are made."""
-        found, rest = list[Item](), iter(items)
-        while some := list(islice(rest, ITEMS_UNREAD)):
-            found += some
-            if len(some) == ITEMS_UNREAD and self.seconds_left == 0:
-                return None
-        return found
-
     def _check(self, now: float) -> None:
         if self.budget.seconds is not None and now > self.budget.seconds:
             self.exhausted = self.exhausted or f"the time budget of {self.budget.seconds:g} s is spent"
+
+    def with_grace(self) -> "Meter":
+        """Return a meter of the same time limit that is behind by a moment, in which to confirm a contradiction."""
+        late = Meter(Budget(seconds=self.budget.seconds), self.clock)
+        late._start = GRACE_S + max(self._start, late._start - (self.budget.seconds or 0))
+        return late
 
     def part(self, *, steps: int | None = None, share: float = 1.0) -> "Meter":
         """Return a new meter for part of the work, with that many steps, that share of the time left, and the bytes
@@ -115,7 +122,45 @@ class Meter:
         """
         seconds = self.seconds_left
         seconds = None if seconds is None else share * seconds
-        return Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
+        part = Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
+        part.may_compile = self.may_compile
+        return part
+
+
+_pacing: ContextVar[Meter | None] = ContextVar("pacing", default=None)
+
+
+@contextmanager
+def paced_by(meter: Meter) -> Iterator[None]:
+    """Apply the time limit of the meter to all that is `paced` in this thread meanwhile."""
+    before = _pacing.set(None if meter.budget.seconds is None else meter)
+    try:
+        yield
+    finally:
+        _pacing.reset(before)
+
+
+def paced(items: Iterable[Item]) -> Iterator[Item]:
+    """Return an iterator that raises SpentError once the time of the current check is up, unless the items are few.
+
+    The meter is no argument, since rules and other hints of a model are functions of the operations alone.
+    """
+    return iter(items) if _pacing.get() is None else chain.from_iterable(_stretches(iter(items)))
+
+
+def between_passes(size: int) -> None:
+    """Raise as `paced` does, between passes over that many items which cannot be interrupted."""
+    meter = _pacing.get()
+    if size >= ITEMS_UNREAD and meter is not None and meter.seconds_left == 0 and not meter.read_clock():
+        raise SpentError(meter.exhausted)
+
+
+def _stretches(items: Iterator[Item]) -> Iterator[Iterable[Item]]:
+    yield islice(items, ITEMS_UNREAD)
+    for item in items:
+        between_passes(ITEMS_UNREAD)
+        yield (item,)
+        yield islice(items, ITEMS_UNREAD)
 
 
 def size_of(state: object) -> int:

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.budget import Budget, Meter, SpentError, paced_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizable import check
+from splitbrain.checkers.linearizable import check, interrupted
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
 
@@ -43,8 +43,16 @@ def check_with_final_read(
     With `ignore_earlier`, earlier reads may be out of date, as Jepsen's `set` and `total-queue` allow. They still count
     if no order of the updates could have led to what they returned.
     """
-    if not ignore_earlier:
-        return _with_proof(check(history, model, budget=budget), history, final)
+    meter = Meter(budget)
+    try:
+        with paced_by(meter):
+            kept = _without_earlier(history, model, final) if ignore_earlier else history
+            return _with_proof(check(kept, model, meter=meter), history, final)
+    except SpentError as spent:
+        return interrupted(spent, len(history))
+
+
+def _without_earlier(history: History, model: Model, final: FinalRead) -> History:
     last = {key: one.call_rank for key, one in _final_reads(history, final).items()}
     possible = _possible(history, model)
     kept = [
@@ -52,7 +60,7 @@ def check_with_final_read(
         for place, one in enumerate(history)
         if not final.is_like(one) or last.get(one.key) == one.call_rank or not possible(one)
     ]
-    return _with_proof(check(history.part(kept), model, budget=budget), history, final)
+    return history.part(kept)
 
 
 def _final_reads(history: Iterable[Operation], final: FinalRead) -> dict[Key, Operation]:

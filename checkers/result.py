@@ -1,9 +1,10 @@
 """The result of a check: the verdict and its evidence."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Any
+from itertools import chain
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import UNSET
@@ -280,10 +281,23 @@ class Result:
     witness: Sequence[Operation] | None = field(default=None, repr=False)
     violation: Violation | None = field(default=None, repr=False)
     relevant: Sequence[Operation] = field(default=(), repr=False)
-    keys: Sequence["Result"] = field(default=(), repr=False)
+    keys: Sequence["Result"] = field(default_factory=tuple, repr=False)
     question: str = field(default="", repr=False)
     isolation: Isolation | None = field(default=None, repr=False)
     schedule: Sequence[int] = field(default=(), repr=False)
+
+    def _after_keys(self, first: Iterable["Result"]) -> "Result":
+        """Return the same with more `keys` in front, which are iterated over only once `keys` is read."""
+        result = replace(self)
+        vars(result)["_deferred"] = first, vars(result).pop("keys")
+        return result
+
+    if not TYPE_CHECKING:  # which would accept any attribute
+
+        def __getattr__(self, name: str) -> object:
+            if name != "keys":
+                return super().__getattribute__(name)
+            return vars(self).setdefault(name, tuple(chain(*self._deferred)))
 
     @property
     def anomaly(self) -> IsolationAnomaly | None:
@@ -307,6 +321,11 @@ class Result:
         if self.violation is None:
             return f"{self.verdict}: {self.reason}"
         return f"{self.violation.table()}\n{self.verdict}: {self.violation.misfit}"
+
+
+def valid_reason(operations: int, keys: int | None = None) -> str:
+    where = "" if keys is None else f" on {keys} keys"
+    return f"linearizable, {operations} operation{'s' * (operations != 1)}{where} (witness replayed)"
 
 
 def _edges(cycle: Sequence[Dependency]) -> list[str]:

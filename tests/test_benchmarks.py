@@ -20,6 +20,7 @@ BENCHMARKS = Path(__file__).parents[1] / "benchmarks"
         "campaign.py --runs 2",
         "campaign.py --runs 2 --engine hollow",
         "checker.py memory",
+        "checker_limits.py --operations 200 kv",
         "mutants.py --mutant R4 --seeds 3",
         "raft.py --rounds 1 --seconds 0.2 --clients 1",
         "raft_core.py --writes 64",

@@ -6,22 +6,26 @@ word: see `checkers.linearizable`. The larger ones are imported when they are as
 
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from operator import attrgetter
+from contextlib import suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Meter, SpentError, paced
 from splitbrain.checkers.engines import register as unique_register
 from splitbrain.checkers.engines import replay
 from splitbrain.checkers.engines import walk as completion_order
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
+from splitbrain.checkers.engines.greedy import Crowd, is_crowded
 from splitbrain.checkers.engines.shortcuts import by_parts, by_rules
-from splitbrain.checkers.history import History
+from splitbrain.checkers.history import History, KeySplit
+from splitbrain.checkers.history.bulk import chosen
+from splitbrain.checkers.history.columns import cached
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.loops import Loops
-from splitbrain.checkers.loops.compiled import loops_for
+from splitbrain.checkers.loops.compiled import LONG, loops_for
 from splitbrain.checkers.models import Model, NotApplicableError
 from splitbrain.checkers.models.guard import is_ours
 from splitbrain.checkers.models.queues import QUEUES
@@ -30,6 +34,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.engines.search.frontier import Frontier
 
 STEPS_PER_PART = 5_000
+GREEDY_STEPS = 200  # per operation
 SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
 SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
 
@@ -79,16 +84,25 @@ def _results(question: Question) -> Decision | None:
 
     def replayed(relevant: Sequence[Operation]) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
-        operations = meter.listed(relevant) or []
+        operations = list(relevant)
         order = model.likely_order(operations) if meter.read_clock() else None
         if order is None or replay.replay(order, operations, model, meter.part()) is not None:
             return None
-        place_of = {one.call_rank: place for place, one in enumerate(operations)}
-        return Decision(Answer.LINEARIZED, "results", order=[place_of[one.call_rank] for one in order], replayed=True)
+        place_of = {one.call_rank: place for place, one in enumerate(paced(operations))}
+        places = [place_of[one.call_rank] for one in paced(order)]
+        return Decision(Answer.LINEARIZED, "results", order=places, replayed=True)
 
     found = _on_relevant(question, replayed)
     is_search_sooner = model.datatype and question.loops.compiled and len(history) <= SEARCHED_BEFORE_RULES
-    return found if found or is_search_sooner else by_rules(history, model, meter)
+    return found if found or is_search_sooner else by_rules(history, model)
+
+
+def _greedy(question: Question) -> Decision | None:
+    history, model, meter, *_ = question
+    with suppress(SpentError):
+        if order := Crowd(model, meter.part(steps=meter.at_most(GREEDY_STEPS * len(history)))).order(history):
+            return Decision(Answer.LINEARIZED, "greedy", order=[*map(history.place_of, order)])
+    return None
 
 
 def _search(question: Question) -> Decision:
@@ -110,6 +124,12 @@ def _search_is_slower(question: Question) -> bool:
     return not (question.loops.compiled and question.model.normalizer is None)
 
 
+def _is_crowded_register(question: Question) -> bool:
+    """Return false also if the search is compiled, which is as fast and never gives up."""
+    history, model, _, loops, _ = question
+    return model.datatype == "register" and not loops.compiled and len(history) < LONG and is_crowded(history)
+
+
 def _is_queue(question: Question) -> bool:
     return question.model.datatype in QUEUES
 
@@ -123,6 +143,7 @@ IN_ORDER = (
     Engine("walk", _search_is_slower, _walk, "the order of completions decides it"),
     Engine("versions", lambda question: question.model.versioned, _versions, "replies carry version numbers"),
     Engine("register", _has_unique_values, _register, "every value read was written once"),
+    Engine("greedy", _is_crowded_register, _greedy, "so many operations overlap that the first try fits"),
     Engine(PUT_AND_TAKE, _is_queue, _put_and_take, "each value is put once and taken once"),
     Engine("results", lambda question: question.model.likely_order is not None, _results, "the results show the order"),
     SEARCH,
@@ -168,7 +189,7 @@ def refuted(history: History, model: Model, meter: Meter, closely: bool) -> Deci
         found = _put_and_take(question)
         return found if found and found.answer is Answer.REFUTED else None
     if not closely:
-        return by_rules(history, model, meter)
+        return by_rules(history, model)
 
     def decide_part(part: History, judge: Model) -> Decision:
         allowance = meter.part(steps=meter.at_most(STEPS_PER_PART))
@@ -201,12 +222,8 @@ class KeyDecisions:
             return None
         from splitbrain.checkers.engines import search
 
-        parts: list[History] = []
-
         def refute(key: int, closely: bool) -> Decision | None:
-            if not parts:
-                parts.extend(self._parts())
-            return refuted(parts[key], model, meter, closely)
+            return refuted(self._lazy_part(key), model, meter, closely)
 
         if model.splits_keys and model.appends:
             found = search.of_texts_by_key(history, model, meter, loops, refute)
@@ -218,8 +235,28 @@ class KeyDecisions:
             return None
         return search.of_whole(history, model, meter, loops, refute)
 
-    def _parts(self) -> Iterator[History]:
-        return self._history.by_key() if self._model.splits_keys else iter([self._history])
+    @cached_property
+    def split(self) -> KeySplit:
+        return KeySplit(self._history)
+
+    def _lazy_part(self, key: int) -> History:
+        is_split = self._model.splits_keys and len(self._history.columns.keys) > 1
+        return self.split.part(key, lazily=True) if is_split else self._history
+
+    def of_first_keys(self, fewest: int) -> tuple[int, Decision] | None:
+        """Return how many keys one search has linearized, if it is that many, and their orders one after the other.
+
+        The last key is never among them, so that something is left for `after`.
+        """
+        frontier = self._frontier
+        if frontier is None or frontier.keys <= fewest:
+            return None
+        frontier.answer(self._meter)
+        keys, loops = min(frontier.layout.now.key, frontier.keys - 1), frontier.loops
+        if keys < fewest or self._is_urgent(frontier):
+            return None
+        order = loops.words(loops.gather(self.split.places(0, keys), frontier.layout.orders(keys)))
+        return keys, Decision(Answer.LINEARIZED, frontier.name, SEARCH.why, order=order)
 
     @property
     def answer(self) -> Answer:
@@ -232,23 +269,36 @@ class KeyDecisions:
 
     def __iter__(self) -> Iterator[tuple[History, Decision]]:
         """Yield the history of each key and the decision about it."""
+        return self.after(0)
+
+    def after(self, keys: int) -> Iterator[tuple[History, Decision]]:
+        """Yield the same without the keys that `of_first_keys` has returned."""
+        if self._frontier:
+            yield from self._of_common_search(self._frontier, keys)
+            return
         searched = 0
-        for place, part in enumerate(self._parts()):
-            found = self._frontier and self._frontier.of_key(place, self._meter)
-            if found:
-                yield part, replace(found, why=found.why or SEARCH.why)
-            else:
-                load = self._load or searched >= SEARCHED_INTERPRETED
-                decision = decide(part, self._model, self._engine, self._meter, load)
-                searched += len(part) if decision.engine == SEARCH.name else 0
-                yield part, decision
+        for part in self._history.by_key() if self._model.splits_keys else [self._history]:
+            load = self._load or searched >= SEARCHED_INTERPRETED
+            decision = decide(part, self._model, self._engine, self._meter, load)
+            searched += len(part) if decision.engine == SEARCH.name else 0
+            yield part, decision
+
+    def _of_common_search(self, frontier: "Frontier", first: int) -> Iterator[tuple[History, Decision]]:
+        urgent = [frontier.layout.now.key] if self._is_urgent(frontier) else []
+        for key in dict.fromkeys([*urgent, *range(first, frontier.keys)]):
+            found = frontier.of_key(key, self._meter)
+            yield self._lazy_part(key), replace(found, why=found.why or SEARCH.why)
+
+    def _is_urgent(self, frontier: "Frontier") -> bool:
+        """Return whether a key is refuted, and replaying those before it might leave no time to confirm that."""
+        return frontier.answer(self._meter) is Answer.REFUTED and self._meter.is_late
 
 
 def _on_relevant(question: Question, decide: Callable[[Sequence[Operation]], Decision | None]) -> Decision | None:
     """Return the decision of an engine that gets only the operations that matter, in terms of the whole history."""
     history, loops = question.history, question.loops
     places = relevant(history, question.model)
-    found = decide(history.at(places))
+    found = decide(cached(history.at(places)))
     if found is None or len(places) == len(history):
         return found
     return replace(
@@ -267,14 +317,14 @@ def relevant(history: History, model: Model) -> Sequence[int]:
     """
     columns, operations, places = history.columns, history.operations, range(len(history))
     recorded, ours = operations if isinstance(operations, RecordedOperations) else None, is_ours(model.observes)
-    if columns.counted or (recorded is None and not ours):
-        examples, alike = columns.kinds, columns.kind
-    elif recorded is not None and ours:
+    if recorded is not None and ours:
         examples, alike = recorded.shapes
-    elif model.datatype in QUEUES and "fail" not in map(attrgetter("status"), operations):
-        return places
+    elif columns.counted or (recorded is None and not ours):
+        examples, alike = columns.kinds, columns.kind
     else:
-        found = array("q", [place for place, one in enumerate(operations) if model.is_relevant(one)])
+        # These outcomes always matter to a built-in data type, which saves most calls.
+        sure = ("ok", "info") if model.datatype in QUEUES else ("ok",) if model.datatype else ()
+        found = array("q", [n for n, one in enumerate(operations) if one.status in sure or model.is_relevant(one)])
         return found if len(found) < len(places) else places
-    wanted = [model.is_relevant(operation) for operation in examples]
-    return places if all(wanted) else array("q", [place for place in places if wanted[alike[place]]])
+    kept = chosen([*map(model.is_relevant, examples)], alike)
+    return kept if len(kept) < len(places) else places

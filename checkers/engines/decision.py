@@ -5,7 +5,9 @@ from enum import Enum
 
 import msgspec
 
+from splitbrain.checkers.loops.search_arrays import Integers
 from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.model import Anomaly
 
 PUT_AND_TAKE = "put-and-take"
 
@@ -24,8 +26,9 @@ class Decision(msgspec.Struct, frozen=True):
     `order` is a linearization, without the operations that did not happen. `core` are operations that contradict each
     other, and `sentence` says how. `blocked` is an operation such that the history up to its return has no
     linearization, or -1; `states` are all states that were possible just before. `why` says why this engine decided,
-    `progress` how far an exhausted search got. `judge` is the model that rejects the core, if a rule has named it.
-    `replayed` says that `order` has passed `replay` already.
+    `progress` how far an exhausted search got. `judge` is the model that rejects the core, if a rule has named it, and
+    `anomaly` is what that rule returned.
+    `replayed` says that `order` has passed `replay` already; `rows` are the `put_and_take_rows` to replay it on.
     """
 
     answer: Answer
@@ -38,4 +41,6 @@ class Decision(msgspec.Struct, frozen=True):
     states: tuple[State, ...] = ()
     progress: str = ""
     judge: Model | None = None
+    anomaly: Anomaly | None = None
     replayed: bool = False
+    rows: tuple[int, Integers, Integers] | None = None

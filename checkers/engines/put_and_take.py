@@ -68,7 +68,7 @@ class _Prefix:
 
     def __init__(self, history: History, rows: Rows, end: int, meter: Meter, loops: Loops) -> None:
         self._operations, self._end, self._meter, self._loops = history.operations, end, meter, loops
-        self._discipline, new = rows.discipline, self._new
+        self._rows, self._discipline, new = rows, rows.discipline, self._new
         self._s = k.Sweep(
             loops.filled(k.REGISTERS, 0), loops.view(history.columns.events), rows.role, rows.value,
             call=new(), back=new(), previous=new(), not_before=new(), owed=new(),
@@ -132,7 +132,7 @@ class _Prefix:
         if self._discipline == k.FIFO:
             as_swept, order = order, self._loops.filled(len(order), 0)
             self._loops.lean(queue_sweep.line_up)(self._s, self._departed, as_swept, self._new(), order)
-        return Decision(Answer.LINEARIZED, PUT_AND_TAKE, order=self._loops.words(order))
+        return Decision(Answer.LINEARIZED, PUT_AND_TAKE, order=self._loops.words(order), rows=self._rows)
 
     def _taken_too_often(self, take: int) -> Decision:
         s, found = self._s, self._new()

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 from itertools import count
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.history.value_table import NOTHING
@@ -41,15 +42,19 @@ def rows_of(operations: Sequence[Operation], model: Model, loops: Loops) -> Rows
             value, _ = loops.numbered(loops.array([NOTHING]), codes)
             null, value = value[0], value[1:]
             return Rows(discipline, role, value) if mark_empty(role, value, null) else None
-        values = [*map(table.value, loops.listed(codes))]
+        values = table.values(paced(loops.listed(codes)))
     else:
         role = loops.array([IGNORED if one.status == "fail" else PUT if one.f == put else TAKE for one in operations])
         values = [one.value if one.f == put else one.result for one in operations]
     numbers: dict[State, int] = {None: 0}
     if discipline == PRIORITY:
         try:
-            numbers.update(zip(sorted({*values} - {None}, key=priority), count(1)))
+            numbers.update(zip(_ascending({*values} - {None}), count(1)))
         except ModelError:  # the model will say where
             return None
-    value = loops.array([*map(numbers.setdefault, values, count(1))])
+    value = loops.array([*map(numbers.setdefault, paced(values), count(1))])
     return Rows(discipline, role, value) if mark_empty(role, value, 0) else None
+
+
+def _ascending(values: set[Any]) -> list[State]:
+    return sorted(values, key=None if {*map(type, values)} in ({int}, {str}) else priority)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from splitbrain.checkers.budget import Budget, Meter, size_of
+from splitbrain.checkers.budget import Budget, Meter, paced, size_of
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
 from splitbrain.checkers.history.values import exact_key
@@ -67,7 +67,7 @@ def precedence(operations: Sequence[Operation], meter: Meter | None = None) -> "
     if not meter.spend(0, BYTES_OF_A_NODE * len(operations)):
         return None
     graph: nx.DiGraph[int] = nx.DiGraph()
-    graph.add_nodes_from(range(len(operations)))
+    graph.add_nodes_from(paced(range(len(operations))))
     latest: list[tuple[int, int]] = []  # (return rank, place) of those that are directly before whatever comes next
     pending: list[tuple[int, int, int]] = []  # (return rank, call rank, place), the next to return first
     for place in sorted(range(len(operations)), key=lambda place: operations[place].call_rank):
@@ -90,16 +90,16 @@ def _searched(operations: Sequence[Operation], model: Model, meter: Meter) -> De
         return _exhausted(meter)
     graph.add_edges_from(_unfinished_twins(operations))
     merged = model.normalizer(operations) if model.normalizer is not None else None
-    looks = [model.is_read_only(operation) for operation in operations]
-    commutes = [model.commutes is not None and model.commutes(operation) for operation in operations]
+    looks = [model.is_read_only(operation) for operation in paced(operations)]
+    commutes = [model.commutes is not None and model.commutes(operation) for operation in paced(operations)]
     tied = sorted(
         (place for place, free in enumerate(commutes) if not free), key=lambda place: operations[place].call_rank
     )
-    returned = [place for place, operation in enumerate(operations) if operation.returned]
-    required = sum(1 << place for place in returned)
+    returned = [place for place, operation in enumerate(paced(operations)) if operation.returned]
+    required = int("0" + "".join("01"[one.returned] for one in reversed(operations)), 2)
     last = max(returned, key=lambda place: operations[place].return_rank, default=0)
     bits = len(operations) // 8 + BYTES_OF_A_MEMORY
-    sources = tuple(place for place, earlier in graph.in_degree() if not earlier)
+    sources = tuple(place for place, earlier in paced(graph.in_degree()) if not earlier)
     path = [_Frame(0, model.initial, sources, iter(sources))]
     seen = {(0, exact_key(model.initial))}
     before_last: dict[State, None] = {}

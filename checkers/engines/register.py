@@ -15,18 +15,18 @@ from array import array
 from collections.abc import Iterable, Sequence
 
 import msgspec
-from msgspec import UNSET
 
+from splitbrain.checkers.budget import between_passes, paced
 from splitbrain.checkers.engines.decision import Answer, Decision
-from splitbrain.checkers.engines.register_rows import rows_of
+from splitbrain.checkers.engines.register_rows import BLIND, FAILED, rows_of
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.bulk import gathered, where
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops import register_kernel as k
 from splitbrain.checkers.loops.compiled import interpreted
 from splitbrain.checkers.loops.search_arrays import Integers
-from splitbrain.checkers.models import Model, State, cas_argument
+from splitbrain.checkers.models import Model, State
 
 NAME = "register"
 SAW_ITS_OWN = ", which is the value that it wanted to replace"
@@ -63,67 +63,28 @@ def columns_of(
     """Return the columns and which operation each row is; or an operation that contradicts itself; or None if the
     engine does not apply.
     """
-    if isinstance(operations, RecordedOperations):
-        return _columns_recorded(operations, initial, loops)
-    numbers: dict[State, int] = {initial: 0}
-    rows: list[tuple[int, int, int, int, int]] = []
-    places: list[int] = []
-    for place, operation in enumerate(operations):
-        if operation.f == "read":
-            kind, old, new = k.READ, 0, operation.result
-        elif operation.f == "write":
-            kind, old, new = k.WRITE, 0, operation.value
-        else:
-            before, after = cas_argument(operation)
-            if operation.status == "fail":
-                if operation.actual is UNSET:
-                    return None
-                if operation.actual == before and operation.returned:
-                    return place
-                kind, old, new = k.READ, 0, operation.actual
-            elif before == after:
-                if operation.return_rank == NEVER:
-                    continue
-                kind, old, new = k.READ, 0, before
-            else:
-                kind, old, new = k.CAS, numbers.setdefault(before, len(numbers)), after
-        if kind == k.READ and operation.return_rank == NEVER:
-            continue
-        rows.append((kind, old, numbers.setdefault(new, len(numbers)), operation.call_rank, operation.return_rank))
-        places.append(place)
-    kinds, olds, news, calls, backs = zip(*rows, strict=True) if rows else ((), (), (), (), ())
-    columns = RegisterColumns(
-        kind=loops.array(kinds),
-        old=loops.array(olds),
-        new=loops.array(news),
-        call=loops.array(calls),
-        back=loops.array(backs),
-        initial=0,
-        values=len(numbers),
-    )
-    return columns, places
+    if (rows := rows_of(operations, initial)) is None:
+        return None
+    kind, old, new, call, back, start, values = rows
+    for place in paced(where(_is_idle_cas, kind, old, new)):
+        if kind[place] == BLIND:
+            return None
+        if kind[place] == FAILED and old[place] == new[place] and back[place] != NEVER:
+            return place
+        kind[place] = k.READ
+    places = where(lambda kind, back: (kind != k.READ) | (back != NEVER), kind, back)
+    if len(places) < len(kind):
+        kind, old, new, call, back = (gathered(column, places) for column in (kind, old, new, call, back))
+    if values:
+        olds, news = loops.view(old), loops.view(new)
+    else:  # without a cas, nothing reads the old values, and the new ones stand in for them
+        numbers, values = loops.numbered(array("q", [start]), *((new, old) if k.CAS in kind else (new,)))
+        start, news, olds = int(numbers[0]), numbers[1 : len(new) + 1], numbers[len(numbers) - len(old) :]
+    return RegisterColumns(loops.view(kind), olds, news, loops.view(call), loops.view(back), start, values), places
 
 
-def _columns_recorded(
-    operations: RecordedOperations, initial: State, loops: Loops
-) -> tuple[RegisterColumns, Sequence[int]] | int | None:
-    """Return the same for operations that have not been built."""
-    found = rows_of(operations, initial)
-    if found is None or isinstance(found, int):
-        return found
-    rows, start = found
-    size = len(rows.new)
-    numbers, count = loops.numbered(array("q", [start]), rows.new, rows.old if rows.cas else array("q"))
-    columns = RegisterColumns(
-        kind=loops.view(rows.kind),
-        old=numbers[size + 1 :] if rows.cas else loops.filled(size, int(numbers[0])),
-        new=numbers[1 : size + 1],
-        call=loops.view(rows.call),
-        back=loops.view(rows.back),
-        initial=int(numbers[0]),
-        values=count,
-    )
-    return columns, rows.places
+def _is_idle_cas(role: int, old: int, new: int) -> int:
+    return (role == FAILED) | (role == BLIND) | (role == k.CAS) & (old == new)
 
 
 def is_likely(history: History) -> bool:
@@ -166,6 +127,7 @@ def solve(columns: RegisterColumns, loops: Loops) -> RegisterAnswer:
     register, filled, values = loops.register, loops.filled, columns.values
     count = len(columns.kind)
     c = columns
+    between_passes(count)
     producer, consumer = filled(values, k.NONE), filled(values, k.NONE)
     needed, fault = filled(values, 0), filled(4, k.NONE)
     code = register["link"](
@@ -178,12 +140,14 @@ def solve(columns: RegisterColumns, loops: Loops) -> RegisterAnswer:
         return _refuted(columns, producer, why, code, loops.listed(fault))
     first, last = filled(values, k.NONE), filled(values, k.NONE)
     register["readers"](c.kind, c.new, c.call, c.back, first, last)
+    between_passes(count)
     start, low, high = filled(count + 1, 0), filled(count + 1, 0), filled(count + 1, 0)
     chains = register["chains"](
         c.kind, c.new, c.call, c.back, c.initial, producer, consumer, needed, first, last, start, low, high, fault
     )  # fmt: skip
     if chains < 0:
         return _refuted(columns, producer, why, ~chains, loops.listed(fault))
+    between_passes(count)
     earliest, latest = filled(chains, 0), filled(chains, 0)
     register["zones"](chains, c.call, c.back, low, high, earliest, latest)
     forwards, backwards = loops.split(earliest, latest)
@@ -195,9 +159,11 @@ def solve(columns: RegisterColumns, loops: Loops) -> RegisterAnswer:
         pair = [int(chain) for chain in loops.listed(fault)[:2]]
         ends = [int(end) for chain in pair for end in (low[chain], high[chain])]
         return _refuted(columns, producer, why, code, ends)
+    between_passes(count)
     offset, grouped, witness = filled(values + 1, 0), filled(count, 0), filled(count, 0)
     register["group"](c.kind, c.new, offset, grouped)
     order = loops.sorted_places(major, minor)
+    between_passes(count)
     written = register["emit"](order, start, c.initial, c.new, consumer, needed, offset, grouped, witness)
     wrong = register["replay"](witness, written, c.kind, c.old, c.new, c.call, c.back, c.initial, filled(count, 0))
     assert wrong == -1, f"the witness fails at operation {wrong}"

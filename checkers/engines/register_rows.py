@@ -1,114 +1,84 @@
-"""The columns of the register engine, directly from a recording, without building operations or values.
-
-Equivalent to `unique_register.columns_of`, for long histories.
-"""
+"""Operations on a register as integers, for the register and versions engines. Those of a recording are not built."""
 
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import isfinite
 from numbers import Number
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 
 from msgspec import UNSET
 
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.bulk import chosen, computed, gathered
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.recording import Numbers
 from splitbrain.checkers.history.value_table import KEPT, KIND, PAIR, UNSET_CODE, Code, ValueTable
 from splitbrain.checkers.history.values import PLAIN
-from splitbrain.checkers.loops import register_kernel as k
+from splitbrain.checkers.loops.register_kernel import CAS, READ, WRITE
 from splitbrain.checkers.models import State, cas_argument
+from splitbrain.checkers.models.registers import READ_WRITE_CAS, value_after
 
-if TYPE_CHECKING:
-    Integers = array[int]
-
-READ, WRITE, CAS, FAILED, BLIND, PENDING = range(6)  # roles of operations
+FAILED, BLIND = 3, 4  # the roles of a failed cas that reports what it found, and of one that does not
 
 
-class Rows:
-    """Growing columns: kind, codes of the old and the new value, call and return, and the operation of each row.
+class Rows(NamedTuple):
+    """The role of each operation, what it compared with if it is a cas, what it wrote or saw, and its ranks.
 
-    `cas` says whether any row is a successful cas, and so has an old value.
+    Equal values have equal codes. If `values` is not 0, the codes are the numbers below it.
     """
 
-    def __init__(self) -> None:
-        self.kind, self.old, self.new = array("q"), array("q"), array("q")
-        self.call, self.back, self.places = array("q"), array("q"), array("q")
-        self.cas = False
+    role: "array[int]"
+    old: "array[int]"
+    new: "array[int]"
+    call: "array[int]"
+    back: "array[int]"
+    initial: Code
+    values: int = 0
 
 
-def rows_of(operations: RecordedOperations, initial: State) -> "tuple[Rows, Code] | int | None":
-    """Return the rows and the code of the initial value; or an operation that contradicts itself; or None if the engine
-    does not apply.
-    """
-    examples, shapes = operations.shapes
-    roles = [_role(example) for example in examples]
-    recording = operations.recording
-    table, value, actual = recording.table, recording.value, recording.actual
-    initial_code = table.code(initial)
-    alike = _alike(table)
-    rows = Rows()
-    kinds, olds, news, calls, backs, places = (
-        column.append for column in (rows.kind, rows.old, rows.new, rows.call, rows.back, rows.places)
+def rows_of(operations: Sequence[Operation], initial: State) -> Rows | None:
+    """Return None if a user's model has other operations than a register. Raises ModelError for a malformed cas."""
+    examples = operations.examples if isinstance(operations, RecordedOperations) else operations
+    if not {one.f for one in examples} <= READ_WRITE_CAS:
+        return None
+    if isinstance(operations, RecordedOperations):
+        return _of_recording(operations, initial)
+    number = Numbers({initial: 0})
+    return Rows(
+        role=array("q", map(_role, paced(operations))),
+        old=array("q", [number[cas_argument(one)[0]] if one.f == "cas" else 0 for one in paced(operations)]),
+        new=array("q", [number.setdefault(value_after(one), len(number)) for one in paced(operations)]),
+        call=array("q", [one.call_rank for one in operations]),
+        back=array("q", [one.return_rank for one in operations]),
+        initial=0,
+        values=len(number),
     )
-    for place, (shape, call, end) in enumerate(zip(shapes, operations.calls, operations.ends, strict=True)):
-        part, kind, old, back = roles[shape], k.READ, initial_code, end
-        if part == READ:
-            new = value[end]
-        elif part == WRITE:
-            kind, new = k.WRITE, value[call]
-            back = end if examples[shape].returned else NEVER
-        elif part == PENDING:
-            continue
-        elif part == BLIND:
-            return None
-        else:
-            before, after = _argument(table, value[call], operations, place)
-            if part == FAILED:
-                assert actual is not None, "the shape says so"
-                new = actual[end]
-                if _same(alike, new, before):
-                    return place
-            elif _same(alike, before, after):
-                if not examples[shape].returned:
-                    continue
-                new = before
-            else:
-                kind, old, new, rows.cas = k.CAS, before, after, True
-                back = end if examples[shape].returned else NEVER
-        kinds(kind)
-        olds(old)
-        news(new)
-        calls(call)
-        backs(back)
-        places(place)
-    if alike is not None:
-        rows.old, rows.new = array("q", map(alike, rows.old)), array("q", map(alike, rows.new))
-        initial_code = alike(initial_code)
-    return rows, initial_code
 
 
-def _role(example: Operation) -> int:
-    """Return the role of operations of that shape."""
-    if example.f == "read":
-        return READ if example.returned else PENDING
-    if example.f == "write":
-        return WRITE
-    if example.status != "fail":
+def _of_recording(operations: RecordedOperations, initial: State) -> Rows:
+    (examples, shape), recording = operations.shapes, operations.recording
+    table, call, back = recording.table, array("q", operations.calls), array("q", operations.ends)
+    role, start = gathered(array("q", map(_role, examples)), shape), table.code(initial)
+    said_at = computed(lambda call, end, role: call + (end - call) * (role == READ), call, back, role)
+    old, new = array("q", [start]) * len(role), gathered(recording.value, said_at)
+    for place in paced(chosen([one.f == "cas" for one in examples], shape)):
+        old[place], new[place] = table.parts(new[place]) or map(table.code, cas_argument(operations[place]))
+        if role[place] == FAILED and recording.actual:
+            new[place] = recording.actual[back[place]]
+    for place in chosen([not one.returned for one in examples], shape):
+        back[place] = NEVER
+    if alike := _alike(table):
+        old, new, start = array("q", map(alike, paced(old))), array("q", map(alike, paced(new))), alike(start)
+    return Rows(role, old, new, call, back, start)
+
+
+def _role(operation: Operation) -> int:
+    if operation.f != "cas":
+        return READ if operation.f == "read" else WRITE
+    if operation.status != "fail":
         return CAS
-    return BLIND if example.actual is UNSET else FAILED
-
-
-def _argument(table: ValueTable, code: Code, operations: RecordedOperations, place: int) -> tuple[Code, Code]:
-    """Return the codes of a cas's old and new value. Raises ModelError if there are none."""
-    found = table.parts(code)
-    if found is None:
-        before, after = cas_argument(operations[place])
-        found = table.code(before), table.code(after)
-    return found
-
-
-def _same(alike: Callable[[Code], Code] | None, one: Code, other: Code) -> bool:
-    return one == other if alike is None else alike(one) == alike(other)
+    return BLIND if operation.actual is UNSET else FAILED
 
 
 def _alike(table: ValueTable) -> Callable[[Code], Code] | None:

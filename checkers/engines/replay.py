@@ -1,18 +1,20 @@
 """Replay a witness: what every valid verdict has passed. Shares no reasoning with any engine."""
 
-from collections.abc import Iterable, Sequence
-from operator import attrgetter
+from array import array
+from collections.abc import Sequence
 
-from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.budget import Budget, Meter, paced
+from splitbrain.checkers.engines.decision import Decision
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.bulk import gathered
+from splitbrain.checkers.history.columns import taken
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.loops.compiled import LONG, compiled
+from splitbrain.checkers.history.recorded import outlined
+from splitbrain.checkers.loops.compiled import loops_for
+from splitbrain.checkers.loops.replays import keeps_real_time, takes_in_turn
 from splitbrain.checkers.models import ILLEGAL, Model
 from splitbrain.checkers.models.in_place import in_place
-from splitbrain.checkers.models.queues import QUEUES
 
-FIRST_RANKS = 1 << 10
 QUICK_STEPS = 32  # of a built-in model, which are counted together
 UNFINISHED = "the budget ran out before it was replayed"
 
@@ -27,14 +29,12 @@ def replay(
     meter = meter or Meter(Budget())
     state, step = in_place(model)
     stride, latest_call = QUICK_STEPS if model.datatype else 1, -1
-    placed = bytearray(FIRST_RANKS)
-    for number, operation in enumerate(witness):
+    placed = set[int]()
+    for number, operation in enumerate(paced(witness)):
         call = operation.call_rank
         if operation.return_rank < latest_call:
             return f"{operation} comes after an operation that was called after it had returned"
-        if call >= len(placed):
-            placed.extend(bytes(call))  # twice as many, or more
-        if placed[call]:
+        if call in placed:
             return f"{operation} is placed twice"
         if number % stride == 0 and not meter.spend(stride):
             return UNFINISHED
@@ -42,37 +42,39 @@ def replay(
         if after is ILLEGAL:
             return f"{operation} is illegal in state {state!r}"
         state = after
-        placed[call] = 1
+        placed.add(call)
         if call > latest_call:
             latest_call = call
-    missing = _missing(operations, placed)
-    return None if missing is None else f"{missing} is missing"
-
-
-def replays_compiled(order: Sequence[int], history: History, model: Model) -> bool:
-    """Return true if this is a long history of a queue or stack, and compiled loops confirm the order of its places."""
-    loops = compiled() if model.datatype in QUEUES and len(history) >= LONG else None
-    if loops is None:
-        return False
-    from splitbrain.checkers.engines.put_and_take_rows import rows_of
-    from splitbrain.checkers.loops.queue_replay import is_legal, keeps_real_time
-
-    rows, places = rows_of(history.operations, model, loops), loops.array(order)
-    position, returned, wanted, held = (loops.filled(len(history) + 1, 0) for _ in range(4))
-    return bool(
-        rows
-        and loops.lean(keeps_real_time)(places, loops.view(history.columns.events), rows.role, position, returned)
-        and loops.lean(is_legal)(places, *rows, returned, wanted, held)
-    )
-
-
-def _missing(operations: Sequence[Operation], placed: bytearray) -> Operation | None:
-    """Return the first operation that returned and is not placed."""
-    ranks: Iterable[tuple[int, int]] = map(attrgetter("call_rank", "return_rank"), operations)
-    if isinstance(operations, RecordedOperations):
-        ranks = zip(operations.calls, operations.return_ranks, strict=True)
-    known = len(placed)
-    for place, (call, back) in enumerate(ranks):
-        if back != NEVER and (call >= known or not placed[call]):
-            return operations[place]
+    for one in paced(operations):
+        if one.return_rank != NEVER and one.call_rank not in placed:
+            return f"{one} is missing"
     return None
+
+
+def replays_in_columns(
+    decision: Decision, history: History, relevant: Sequence[int], model: Model, *, by_key: bool = False
+) -> bool:
+    """Return whether the order of a decision is a linearization, without building the operations of a long history.
+
+    If `by_key`, each key has a state and a time of its own.
+    """
+    loops, columns = loops_for(len(history)), history.columns
+    order = loops.array(decision.order)
+    position, returned = loops.filled(len(history), 0), loops.filled(len(history), 0)
+    events = loops.view(columns.events) if loops.compiled else paced(columns.events)
+    key, keys = (columns.key, len(columns.keys)) if by_key else (array("q", [0]) * len(history), 1)
+    room = position, returned, loops.filled(keys, 0)
+    if not loops.lean(keeps_real_time)(order, loops.array(relevant), events, loops.view(key), *room):
+        return False
+    if decision.rows and loops.compiled:
+        wanted, held = (loops.filled(len(history) + 1, 0) for _ in range(2))
+        return loops.lean(takes_in_turn)(order, *decision.rows, returned, wanted, held)
+    initial, step = in_place(model)
+    assert keys == 1 or initial is model.initial, "keys can share only a state that does not change in place"
+    states, places = [initial] * keys, loops.words(order)
+    witness = taken(columns.kinds, gathered(columns.kind, places)) if columns.counted else history.at(places)
+    for its, operation in zip(gathered(key, places), outlined(witness), strict=True):
+        states[its] = state = step(states[its], operation)
+        if state is ILLEGAL:
+            return False
+    return True

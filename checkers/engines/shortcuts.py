@@ -12,7 +12,7 @@ The effort is bounded, so that it is small compared with a hard search. Long his
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Meter, paced
 from splitbrain.checkers.engines.cuts import beginning_at, starts
 from splitbrain.checkers.engines.decision import Answer, Decision
 from splitbrain.checkers.history import History
@@ -32,15 +32,16 @@ UNSATISFIABLE = ", which is illegal in every state that any order of the operati
 Decide = Callable[[History, Model], Decision]
 
 
-def by_rules(history: History, model: Model, meter: Meter) -> Decision | None:
+def by_rules(history: History, model: Model) -> Decision | None:
     """Return a refutation if the rules of the model name operations that contradict each other, or None."""
-    if model.find_anomaly is None or (operations := meter.listed(history)) is None:
+    if model.find_anomaly is None:
         return None
-    found = model.find_anomaly([one for one in operations if model.is_relevant(one)])
+    operations = list(history)
+    found = model.find_anomaly([one for one in paced(operations) if model.is_relevant(one)])
     if found is None:
         return None
     calls = [one.call_rank for one in operations]
-    core = [bisect_left(calls, one.call_rank) for one in found.core]
+    core = [bisect_left(calls, one.call_rank) for one in paced(found.core)]
     blocked = history.place_of(found.blocked)
     return Decision(
         Answer.REFUTED,
@@ -50,6 +51,7 @@ def by_rules(history: History, model: Model, meter: Meter) -> Decision | None:
         sentence=found.sentence,
         blocked=blocked,
         judge=found.judge(model),
+        anomaly=found,
     )
 
 
@@ -79,7 +81,7 @@ def _projected(history: History, model: Model) -> Iterator[tuple[History, Model]
     projections = model.projections
     assert projections is not None, "the model has projections"
     relevant = [one for one in history if model.is_relevant(one)]
-    names = dict.fromkeys(name for one in relevant for name in projections.names(one))
+    names = dict.fromkeys(name for one in paced(relevant) for name in projections.names(one))
     if len(names) * len(relevant) > MOST_WORK:
         return
     for name in names:
@@ -120,10 +122,10 @@ def first_unsatisfiable(columns: Columns, model: Model) -> int:
 
     Sound, since every operation is assumed to take place at any time and as often as it likes.
     """
-    unmet = {number: kind for number, kind in enumerate(columns.kinds) if model.is_relevant(kind)}
+    unmet = {number: kind for number, kind in enumerate(paced(columns.kinds)) if model.is_relevant(kind)}
     if model.satisfiable is not None:
         fits = model.satisfiable([*unmet.values()])
-        unmet = {number: kind for number, kind in unmet.items() if not fits(kind)}
+        unmet = {number: kind for number, kind in paced(unmet.items()) if not fits(kind)}
     else:
         unmet = _never_legal(unmet, model)
     return next((~code for code in columns.events if code < 0 and columns.kind[~code] in unmet), -1) if unmet else -1
@@ -134,7 +136,7 @@ def _never_legal(kinds: dict[int, Operation], model: Model) -> dict[int, Operati
     reached, waiting, unmet = {exact_key(model.initial)}, [model.initial], dict(kinds)
     while waiting and unmet:
         state = waiting.pop()
-        for number, kind in kinds.items():
+        for number, kind in paced(kinds.items()):
             after = model.step(state, kind)
             if not isinstance(after, Illegal):
                 unmet.pop(number, None)

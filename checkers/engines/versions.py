@@ -1,65 +1,118 @@
 """The versions engine, for registers whose replies carry the number of updates.
 
 If the versions contradict real time or each other, a pair of operations shows it. Otherwise, sorting by version gives
-the only possible order, up to unfinished updates. If that replays, it is a linearization. Everything else is left to
+the only possible order, up to unfinished updates. If that is legal, it is a linearization. Everything else is left to
 the search. A reply without a value (UNSET) agrees with every value. O(n log n).
 """
 
+from array import array
+from bisect import bisect_left
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Budget, Meter
-from splitbrain.checkers.engines import reference as wing_gong
-from splitbrain.checkers.engines import version_rows
+from splitbrain.checkers.budget import Budget, Meter, paced
 from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.engines.reference import search
+from splitbrain.checkers.engines.register_rows import BLIND, FAILED, Rows, rows_of
 from splitbrain.checkers.engines.replay import replay
-from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.bulk import computed, gathered, where
+from splitbrain.checkers.history.columns import taken
+from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.recording import NO_VERSION
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.loops import Loops
+from splitbrain.checkers.loops.register_kernel import CAS, WRITE
 from splitbrain.checkers.models import Model, State, cas_argument
-from splitbrain.checkers.models.registers import updates
+from splitbrain.checkers.models.registers import updates, value_after
 
 NAME = "versions"
+LARGEST_VERSION = 1 << 61  # that can be sorted as a machine word
 
 
 def decide(operations: Sequence[Operation], model: Model, loops: Loops) -> Decision | None:
     """Return the decision that versions lead to, or None if they leave it open."""
-    if isinstance(operations, RecordedOperations):
-        found = _decided_by_columns(operations, model, loops)
-        if found is not None:
-            return found
-    place_of = {one.call_rank: place for place, one in enumerate(operations)}
-    pair = contradiction(operations)
-    if pair is not None and _is_confirmed([pair.first, pair.second], model):
-        core = [place_of[pair.first.call_rank], place_of[pair.second.call_rank]]
-        return Decision(Answer.REFUTED, NAME, core=core, sentence=pair.sentence, blocked=core[1], judge=model.with_gaps)
-    order = sorted_by_version(operations)
-    if order is None or replay(order, operations, model) is not None:
+    if not (isinstance(model.initial, tuple) and isinstance(model.initial[-1], int)):
         return None
-    return Decision(Answer.LINEARIZED, NAME, order=[place_of[one.call_rank] for one in order])
-
-
-def _is_confirmed(pair: Sequence[Operation], model: Model) -> bool:
-    """Return whether the reference search rejects the pair as well."""
-    return wing_gong.search(pair, model.with_gaps or model, Meter(Budget())).answer is Answer.REFUTED
-
-
-def _decided_by_columns(operations: RecordedOperations, model: Model, loops: Loops) -> Decision | None:
-    """Return the same without building all operations, or None if that takes a closer look."""
-    assert isinstance(model.initial, tuple), "the state is a value and its version"
-    walk = version_rows.walk(operations, model.initial[0], loops)
-    if walk.order is not None:
-        return Decision(Answer.LINEARIZED, NAME, order=walk.order)
-    places = sorted(walk.suspects or ())
-    pair = decide([operations[place] for place in places], model, loops)
-    if pair is None or pair.answer is not Answer.REFUTED:
+    if (rows := rows_of(operations, model.initial[0])) is None:
         return None
-    return replace(pair, core=[places[one] for one in pair.core], blocked=places[pair.blocked])
+    order, suspects = _walk(rows, _versions(operations), model.initial[1], loops)
+    if order is None:
+        is_long = isinstance(operations, RecordedOperations)  # the suspects may spare building all operations
+        found = _refuted(operations, suspects, model) if is_long else None
+        return found or _refuted(operations, range(len(operations)), model)
+    if model.datatype == "versioned-register":
+        return Decision(Answer.LINEARIZED, NAME, order=order)
+    mistake = replay(taken(operations, order), operations, model)  # a user's step may ask for more
+    return None if mistake else Decision(Answer.LINEARIZED, NAME, order=order, replayed=True)
+
+
+def _refuted(operations: Sequence[Operation], places: Sequence[int], model: Model) -> Decision | None:
+    """Return the refutation by two operations at these places, if the reference search rejects them as well."""
+    among = [operations[place] for place in paced(places)]
+    pair = contradiction(among)
+    if not pair or search(pair[:2], model.with_gaps or model, Meter(Budget())).answer is not Answer.REFUTED:
+        return None
+    core = [places[bisect_left(among, one.call_rank, key=lambda one: one.call_rank)] for one in pair[:2]]
+    return Decision(Answer.REFUTED, NAME, core=core, sentence=pair.sentence, blocked=core[1], judge=model.with_gaps)
+
+
+def _versions(operations: Sequence[Operation]) -> "array[int]":
+    if isinstance(operations, RecordedOperations) and operations.recording.version:
+        return gathered(operations.recording.version, operations.ends)
+    versions = (one.version for one in paced(operations))
+    return array("q", [NO_VERSION if its is None or abs(its) > LARGEST_VERSION else its for its in versions])
+
+
+def _walk(rows: Rows, version: "array[int]", current: int, loops: Loops) -> tuple[Sequence[int] | None, Sequence[int]]:
+    """Return the places by version, with unfinished updates where one is missing, if that is a linearization.
+
+    Otherwise return None, and perhaps a few operations that may contradict each other.
+    """
+    role, old, new, call, back, value, _ = rows
+    returned = where(lambda back: back != NEVER, back)
+    versions = gathered(version, returned)
+    if where(lambda version: (version < 0) | (version > LARGEST_VERSION), versions):
+        return None, ()
+    keys = computed(
+        lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gathered(role, returned)
+    )
+    unfinished, order, last = _unfinished_updates(rows, returned), array("q"), -1
+    for place in paced(loops.words(loops.gather(returned, loops.sorted_places(loops.view(keys))))):
+        before, is_update = _value_before(rows, place), role[place] in (WRITE, CAS)
+        while (gap := version[place] - is_update - current) > 0:
+            legal = (one for one in paced(unfinished) if _value_before(rows, one) in (None, value))
+            if (missing := next((one for one in legal if gap > 1 or before in (None, new[one])), None)) is None:
+                return None, ()
+            unfinished.remove(missing)
+            order.append(missing)
+            current, value, last = current + 1, new[missing], max(last, missing)
+        last = max(last, place)  # places are in order of calls
+        if gap or back[place] < call[last] or before not in (None, value):
+            return None, sorted({*order[-1:], last, place})
+        if role[place] in (FAILED, BLIND) and old[place] == value:
+            return None, ()
+        if is_update:
+            current, value = current + 1, new[place]
+        order.append(place)
+    return order, ()
+
+
+def _unfinished_updates(rows: Rows, returned: Sequence[int]) -> list[int]:
+    """Return those first whose value nobody saw: the others are kept for where it was seen."""
+    found = [place for place in where(lambda back: back == NEVER, rows.back) if rows.role[place] in (WRITE, CAS)]
+    written = {rows.new[place] for place in found}
+    seen = written and written.intersection(_value_before(rows, place) for place in paced(returned))
+    return sorted(found, key=lambda place: rows.new[place] in seen)
+
+
+def _value_before(rows: Rows, place: int) -> int | None:
+    """Return the code of the value that an operation found, or None if it does not say."""
+    role = rows.role[place]
+    return None if role in (WRITE, BLIND) else rows.old[place] if role == CAS else rows.new[place]
 
 
 class Conflict(NamedTuple):
@@ -72,7 +125,7 @@ class Conflict(NamedTuple):
 
 def contradiction(operations: Sequence[Operation]) -> Conflict | None:
     """Return two operations whose versions contradict real time or each other, or None."""
-    reported = [one for one in operations if one.version is not None and one.returned]
+    reported = [one for one in paced(operations) if one.version is not None and one.returned]
     return _against_time(reported) or _two_values(reported)
 
 
@@ -81,7 +134,7 @@ def _against_time(reported: Sequence[Operation]) -> Conflict | None:
     returns = sorted(reported, key=lambda one: one.return_rank)
     newest: Operation | None = None
     place = 0
-    for second in sorted(reported, key=lambda one: one.call_rank):
+    for second in paced(sorted(reported, key=lambda one: one.call_rank)):
         while place < len(returns) and returns[place].return_rank < second.call_rank:
             if newest is None or _order(returns[place]) > _order(newest):
                 newest = returns[place]
@@ -95,7 +148,7 @@ def _two_values(reported: Sequence[Operation]) -> Conflict | None:
     """Return a pair that saw different values of one version, or that both created it."""
     first: dict[int | None, Operation] = {}
     maker: dict[int | None, Operation] = {}
-    for one in reported:
+    for one in paced(reported):
         if value_after(one) is not UNSET:
             other = first.setdefault(one.version, one)
             if value_after(other) != value_after(one):
@@ -124,63 +177,6 @@ def impossible(operation: Operation, initial: State) -> str:
 def _in_order(one: Operation, other: Operation) -> Conflict:
     first, second = sorted((one, other), key=lambda operation: operation.return_rank)
     return Conflict(first, second, f", although {did(first)}")
-
-
-def sorted_by_version(operations: Sequence[Operation]) -> list[Operation] | None:
-    """Return the operations by version, with unfinished updates where a version is missing, or None.
-
-    The order is only a candidate, which has to be replayed.
-    """
-    if any(one.returned and one.version is None for one in operations):
-        return None
-    reported = sorted((one for one in operations if one.returned), key=lambda one: (*_order(one), one.call_rank))
-    crashed = [one for one in operations if not one.returned]
-    seen = {_value_before(one) for one in reported}
-    crashed.sort(key=lambda one: (value_after(one) in seen, one.call_rank))  # those with unseen values first
-    order: list[Operation] = []
-    version = 0
-    value: object = UNSET
-    for one in reported:
-        assert one.version is not None
-        before = one.version - 1 if updates(one) else one.version
-        while version < before:
-            wanted = _value_before(one) if version + 1 == before else UNSET
-            missing = _taken(crashed, wanted, value)
-            if missing is None:
-                return None
-            order.append(missing)
-            version, value = version + 1, value_after(missing)
-        order.append(one)
-        after = value_after(one)
-        version, value = one.version, value if after is UNSET else after
-    return order
-
-
-def _taken(crashed: list[Operation], wanted: object, value: object) -> Operation | None:
-    """Remove and return the first unfinished update that fits between two values (UNSET: any), or None."""
-    for one in crashed:
-        fits = one.f == "write" or value is UNSET or cas_argument(one)[0] == value
-        if fits and wanted in (UNSET, value_after(one)):
-            crashed.remove(one)
-            return one
-    return None
-
-
-def value_after(operation: Operation) -> State:
-    """Return the value right after the operation, or UNSET for a failed cas that does not report it."""
-    value: State = operation.value
-    if operation.f == "read":
-        value = operation.result
-    elif operation.f == "cas":
-        value = operation.actual if operation.status == "fail" else cas_argument(operation)[1]
-    return value
-
-
-def _value_before(operation: Operation) -> object:
-    """Return the value right before the operation, or UNSET if it does not depend on it."""
-    if operation.f == "cas" and operation.status != "fail":
-        return cas_argument(operation)[0]
-    return UNSET if operation.f == "write" else value_after(operation)
 
 
 def _order(operation: Operation) -> tuple[int, bool]:

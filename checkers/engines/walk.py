@@ -1,6 +1,6 @@
 """The simplest engine: try the operations in order of completion, which always respects real time."""
 
-from itertools import pairwise
+from itertools import pairwise, takewhile
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines.decision import Answer, Decision
@@ -35,5 +35,5 @@ def decide(history: History, model: Model, meter: Meter) -> Decision | None:
 def _is_sequential(history: History, model: Model, last: int) -> bool:
     """Return whether, until the operation at place `last` returned, no two operations overlapped."""
     end = history.operations[last].return_rank
-    begun = (one for one in history if one.call_rank < end and model.is_relevant(one))
+    begun = filter(model.is_relevant, takewhile(lambda one: one.call_rank < end, history))
     return all(first.return_rank < second.call_rank for first, second in pairwise(begun))

@@ -7,13 +7,15 @@ within a share of the time that is left. It counts only once the reference searc
 time. In a long history, or without time for that, what an engine has named is confirmed as it is.
 """
 
-from collections.abc import Container, Sequence
+import dataclasses
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import PurePath
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.budget import GRACE_S, Budget, Meter, SpentError, paced
 from splitbrain.checkers.engines.cuts import latest_start
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
 from splitbrain.checkers.engines.reference import search
@@ -21,7 +23,9 @@ from splitbrain.checkers.engines.register import SENTENCES, reason_of
 from splitbrain.checkers.engines.shortcuts import PARTS, RULES
 from splitbrain.checkers.engines.versions import contradiction, impossible
 from splitbrain.checkers.explain.counter_windows import summed_up
-from splitbrain.checkers.explain.possible_states import states_when_returned
+from splitbrain.checkers.explain.grounds import with_grounds
+from splitbrain.checkers.explain.pairs import has_pairs, without_early_pairs
+from splitbrain.checkers.explain.possible_states import MOST_STEPS, states_when_returned
 from splitbrain.checkers.explain.windows import FEW, FailingWindow, Refuter, reduced, reduced_freely
 from splitbrain.checkers.history import History, as_of
 from splitbrain.checkers.history.operation import Key, Operation
@@ -29,7 +33,7 @@ from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.times import UNKNOWN_SPAN, TimeSpan
 from splitbrain.checkers.history.wording import one_line, shown_key
 from splitbrain.checkers.loops.register_kernel import NEVER_WRITTEN
-from splitbrain.checkers.models import Model, State, cas_argument
+from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.guard import BuiltInStep
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.queues import QUEUES, merging_untaken
@@ -40,9 +44,8 @@ SHARE_TO_MINIMISE = 0.6  # of the seconds left; the rest is for the confirmation
 STEPS_A_TEST, STEPS_A_TEST_MORE = 20_000, 4  # in all, and per operation; plus twice what the engine took
 READABLE_WHOLE = 1000  # operations above which a history is first cut at a blind write
 TESTS = 15  # of that length; most take far less
-MOST_GROUNDS = 6  # updates that are traced back from a cas
 MOST_OPEN = 64  # returns after an anomaly in which to look for the first that proves it
-CORE_STEPS, CORE_S, SMALL_CORE = 5_000, 0.25, 100  # what confirming a core may take when the budget is spent
+CORE_STEPS, SMALL_CORE = 5_000, 100  # what confirming a core may take when the budget is spent
 EXACT = ("search", "compiled search", "walk")  # these stop at the first return that leaves no configuration
 
 
@@ -65,23 +68,26 @@ def explain(
     window, why = _shortened(found.window, found.why, model, meter)
     found = Found(found.known_at, window, why)
     confirmed = _by_reference(window, meter.part(steps=meter.budget.steps))
+    if confirmed is Answer.EXHAUSTED and len(window.operations) <= SMALL_CORE and meter.seconds_left == 0:
+        confirmed = _by_reference(window, _allowance(window.operations, model, meter))
     if confirmed is Answer.LINEARIZED and len(found.window.operations) < len(history):
         found = Found(_returned(history)[-1], FailingWindow(history.operations, model), "")
         confirmed = search(history.operations, model, meter.part(steps=meter.budget.steps)).answer
     if confirmed is not Answer.REFUTED:
         meter.read_clock()
         return None
-    shown = history.prefix(found.known_at)
+    prefix = as_of(history.operations, history.operations[found.known_at].return_rank)
     one = _blocked(found.window)
     states: tuple[State, ...] = ()
     is_known_then = one.return_rank == history.operations[found.known_at].return_rank
-    if decision.engine != "versions" and is_known_then and len(history) <= PREFIX_SEARCHED:
-        states = states_when_returned(_without_failures(shown, history), one, model, meter)
+    if decision.engine != "versions" and is_known_then and len(prefix) <= 2 * MOST_STEPS:
+        with suppress(SpentError):
+            states = states_when_returned(_without_failures(history.prefix(found.known_at), history), one, model, meter)
     return Violation(
         key=key,
         blocked=one,
         states=states,
-        prefix=shown.operations,
+        prefix=prefix,
         window=tuple(found.window.operations),
         judge=found.window.judge,
         sentence=_sentence(one, key, found.why, history.source),
@@ -103,14 +109,10 @@ def as_named(
     if not decision.core or decision.blocked < 0:
         return None
     blocked = history.operations[decision.blocked]
-    core = [history.operations[place] for place in sorted(decision.core)]
+    core = [history.operations[place] for place in paced(sorted(decision.core))]
     if decision.engine == RULES and isinstance(model.step, BuiltInStep):
         core = list(as_of(core, blocked.return_rank))
-    is_quick = isinstance(model.step, BuiltInStep) and len(core) <= SMALL_CORE
-    seconds = None if is_quick or meter.seconds_left is None else max(meter.seconds_left, CORE_S)
-    allowance = Meter(
-        Budget(seconds=seconds, steps=CORE_STEPS + STEPS_A_TEST_MORE * len(core), bytes=meter.budget.bytes), meter.clock
-    )
+    allowance = _allowance(core, model, meter)
     window, why = _shortened(FailingWindow(core, decision.judge or model), decision.sentence, model, allowance)
     if _by_reference(window, allowance) is not Answer.REFUTED:
         return None
@@ -130,6 +132,14 @@ def as_named(
     )
 
 
+def _allowance(core: Sequence[Operation], model: Model, meter: Meter) -> Meter:
+    """Return the meter for confirming a core, which has something left even if the budget is spent."""
+    is_quick = isinstance(model.step, BuiltInStep) and len(core) <= SMALL_CORE
+    seconds = None if is_quick or meter.seconds_left is None else max(meter.seconds_left, GRACE_S)
+    steps = CORE_STEPS + STEPS_A_TEST_MORE * len(core)
+    return Meter(Budget(seconds=seconds, steps=steps, bytes=meter.budget.bytes), meter.clock)
+
+
 def _by_reference(window: FailingWindow, meter: Meter) -> Answer:
     return search(window.operations, merging_untaken(window.judge, window.operations), meter).answer
 
@@ -137,6 +147,11 @@ def _by_reference(window: FailingWindow, meter: Meter) -> Answer:
 def _shortened(window: FailingWindow, why: str, model: Model, meter: Meter) -> tuple[FailingWindow, str]:
     if model.name == "counter" and isinstance(model.step, BuiltInStep) and isinstance(model.initial, int):
         return summed_up(window, why, model.initial, meter)
+    if len(window.operations) > FEW and has_pairs(window.judge):
+        refuted = Refuter(window.judge, meter.part(share=SHARE_TO_MINIMISE), STEPS_A_TEST)
+        with suppress(SpentError):
+            part = without_early_pairs(History(window.operations, ""), window.judge, refuted)
+            return window._replace(operations=part.operations), why
     return window, why
 
 
@@ -203,61 +218,54 @@ def _by_core(history: History, blocked: int, decision: Decision, refuted: Refute
 def _by_rule(history: History, blocked: int, decision: Decision, refuted: Refuter) -> Found | None:
     """Return the few operations that the model's rules or the versions name, or None if that is no refutation."""
     model = refuted.model
-    shown = history.prefix(blocked)
     if decision.engine == "versions" and model.with_gaps is not None:
         if not decision.core or not _nothing_before(history, blocked, decision, refuted):
             return None
-        window = reduced_freely(shown.part(sorted(decision.core)), refuted.under(model.with_gaps))
+        window = reduced_freely(history.prefix(blocked).part(sorted(decision.core)), refuted.under(model.with_gaps))
         return Found(blocked, window, _by_versions(window, model))
-    anomaly = model.find_anomaly and model.find_anomaly(refuted.effort.listed(shown) or ())
+    anomaly = _known_then(history, blocked, decision) or (
+        model.find_anomaly and model.find_anomaly(list(history.prefix(blocked)))
+    )
     if not anomaly:
         return None
+    with suppress(SpentError):
+        found = _first_and_shortest(anomaly, history, blocked, decision, refuted)
+        if found or not refuted.spent:
+            return found
+    return Found(blocked, FailingWindow(anomaly.core, anomaly.judge(model)), anomaly.sentence)
+
+
+def _known_then(history: History, blocked: int, decision: Decision) -> Anomaly | None:
+    """Return the anomaly of a long history if it rests on no later reply, to spare asking the rules again."""
+    anomaly, then = decision.anomaly, history.operations[blocked].return_rank
+    if anomaly is None or len(history) <= READABLE_WHOLE or anomaly.blocked.return_rank != then:
+        return None
+    if any(one.status == "fail" and one.call_rank < then < one.return_rank for one in history):
+        return None
+    return anomaly if all(one.return_rank <= then or not one.returned for one in anomaly.core) else None
+
+
+def _first_and_shortest(
+    anomaly: Anomaly, history: History, blocked: int, decision: Decision, refuted: Refuter
+) -> Found | None:
+    """Return the window of an anomaly, or None if something else was wrong before it."""
+    model = refuted.model
     known_at, anomaly = _as_known(history, blocked, anomaly, model, refuted.effort)
     core, within = History(anomaly.core, history.source), refuted.under(anomaly.judge(model))
     # Looked for as of then: an update that returned later would pass for the operation that cannot be placed.
-    grounded = _grounded(anomaly, history.prefix(known_at), refuted) if anomaly.relaxed else None
+    grounded = with_grounds(anomaly, history.prefix(known_at), refuted) if anomaly.relaxed else None
     if grounded is not None:
         core, within = grounded, refuted
-    if not within(core) or not _nothing_before(history, known_at, decision, refuted):
+    if len(history) > READABLE_WHOLE:  # the rules have had their say
+        refuted = refuted.under(dataclasses.replace(model, find_anomaly=None))
+    is_summed_up = model.datatype == "counter" and len(core) > READABLE_WHOLE  # and nothing can be deleted
+    if not (is_summed_up or within(core)) or not _nothing_before(history, known_at, decision, refuted):
         return None
     begins = core.operations[0] if len(core) > 1 else None
-    window = reduced(core, anomaly.blocked, within, begins)
+    window = FailingWindow(anomaly.core, model) if is_summed_up else reduced(core, anomaly.blocked, within, begins)
     if _blocked(window).call_rank != anomaly.blocked.call_rank:
         return None  # another operation contradicts the few, but not the whole
     return Found(known_at, window, anomaly.sentence)
-
-
-def _grounded(anomaly: Anomaly, shown: History, refuted: Refuter) -> History | None:
-    """Return the core with the updates that enabled its cas, such that the model itself rejects it.
-
-    Returns None if a few do not suffice. The core is then judged by the `relaxed` model.
-    """
-    core = {one.call_rank: one for one in anomaly.core}
-    needs = anomaly.core[0]
-    for _ in range(MOST_GROUNDS):
-        part = History([core[rank] for rank in sorted(core)], shown.source)
-        rest = part.part([place for place, one in enumerate(part) if one.call_rank != anomaly.blocked.call_rank])
-        if refuted(part) and not refuted(rest):
-            return part
-        found = _producer(needs, shown, core) if refuted.model.single_value and needs.f == "cas" else None
-        if found is None:
-            return None
-        core[found.call_rank] = needs = found
-    return None
-
-
-def _producer(cas: Operation, shown: History, known: Container[int]) -> Operation | None:
-    """Return the last write, or else the last cas, that can have left the value that the cas replaced."""
-    old = cas_argument(cas)[0]
-    writes, others = [], []
-    for one in shown:
-        if one.call_rank < cas.return_rank and one.call_rank not in known and one.status != "fail":
-            if one.f == "write" and one.value == old:
-                writes.append(one)
-            elif one.f == "cas" and cas_argument(one)[1] == old:
-                others.append(one)
-    found = writes or others
-    return found[-1] if found else None
 
 
 def _as_known(history: History, blocked: int, anomaly: Anomaly, model: Model, meter: Meter) -> tuple[int, Anomaly]:
@@ -345,13 +353,18 @@ def shortest(history: History, blocked: int, decision: Decision, refuted: Refute
     returned = _returned(history)
     high = returned.index(blocked)
     low = high if _is_first(decision, refuted.model) or len(history) > PREFIX_SEARCHED else 0
+    if len(history) > READABLE_WHOLE and refuted.model.datatype == "lock":  # whose search is faster than its rule
+        searched = refuted.under(dataclasses.replace(refuted.model, find_anomaly=None))
+        refuted = searched if searched(history.prefix(blocked)) else refuted
     found = refuted.decided(history.prefix(blocked))
     if found.answer is not Answer.REFUTED:  # the engine knew outcomes that came later
         found, low, high = replace(decision, core=()), high + 1, len(returned) - 1
         if refuted.spent or low > high:
             return blocked, found
+    stride, is_later = 1, returned[high] != blocked  # it is usually close to where the engine stopped
     while low < high and not refuted.spent:
-        middle = (low + high) // 2
+        half = (low + high) // 2
+        middle, stride = min(low + stride - 1, half) if is_later else max(high - stride, half), 8 * stride
         anew = refuted.decided(history.prefix(returned[middle]))
         if anew.answer is Answer.REFUTED:
             high, found = middle, anew

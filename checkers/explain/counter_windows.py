@@ -7,7 +7,7 @@ have taken place at any time, or never, or in part. That only allows more, so wh
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Meter, paced
 from splitbrain.checkers.engines.decision import Answer
 from splitbrain.checkers.engines.reference import search
 from splitbrain.checkers.explain.windows import FailingWindow
@@ -37,7 +37,7 @@ def summed_up(window: FailingWindow, why: str, initial: int, meter: Meter) -> tu
     """Return a short window with the same contradiction and its explanation, or those that were given."""
     operations = list(window.operations)
     adds = [one for one in operations if one.f == "add"]
-    if len(operations) <= SHORT or any(type(one.value) is not int for one in adds):
+    if len(operations) <= SHORT or any(type(one.value) is not int for one in paced(adds)):
         return window, why
 
     def is_refuted(kept: Sequence[Operation]) -> bool:
@@ -53,7 +53,8 @@ def summed_up(window: FailingWindow, why: str, initial: int, meter: Meter) -> tu
         if one is not blocked and meter.read_clock() and is_refuted(rest):
             kept = rest
     before = [one for one in kept if one is not blocked and reports_total(one)]
-    examples = {one.status: one for one in adds if not reports_total(one)}  # so that signatures see every outcome
+    # One addition of each outcome stays, so that signatures see them all.
+    examples = {one.status: one for one in paced(adds) if not reports_total(one)}
     kept = sorted({*kept, *examples.values()}, key=lambda one: one.call_rank)
     judge, hidden = _judge(kept, adds, initial), len(adds) - sum(one.f == "add" for one in kept)
     if not why:
@@ -74,7 +75,7 @@ def _candidates(totals: list[Operation], adds: Sequence[Operation], meter: Meter
         kept = totals[-count:]
         yield kept
         start = min(one.call_rank for one in kept)
-        during = [one for one in adds if one.return_rank > start and one not in kept]
+        during = [one for one in paced(adds) if one.return_rank > start and one not in kept]
         for more in ([one for one in during if one.returned], during):
             if 0 < len(more) <= MOST_KEPT:
                 yield [*kept, *more]
@@ -85,8 +86,8 @@ def _candidates(totals: list[Operation], adds: Sequence[Operation], meter: Meter
 def _judge(kept: Sequence[Operation], adds: Sequence[Operation], initial: int) -> Model:
     """Return a counter that accounts for the additions that are not kept."""
     start, shown = min(one.call_rank for one in kept if reports_total(one)), {one.call_rank for one in kept}
-    before = sum(one.value for one in adds if one.return_rank < start and one.call_rank not in shown)
-    loose = [one.value for one in adds if one.return_rank > start and one.call_rank not in shown]
+    before = sum(one.value for one in paced(adds) if one.return_rank < start and one.call_rank not in shown)
+    loose = [one.value for one in paced(adds) if one.return_rank > start and one.call_rank not in shown]
     down, up = sum(min(0, value) for value in loose), sum(max(0, value) for value in loose)
 
     def step(total: Total, operation: Operation) -> Total | Illegal:

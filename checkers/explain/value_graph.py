@@ -19,11 +19,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
-from splitbrain.checkers.engines.versions import value_after
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models import Model, cas_argument
-from splitbrain.checkers.models.registers import holds_one_value, updates
+from splitbrain.checkers.models.registers import holds_one_value, updates, value_after
 
 if TYPE_CHECKING:
     import networkx as nx

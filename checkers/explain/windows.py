@@ -1,8 +1,9 @@
 """Make a refuted history small: find a window that is refuted by itself.
 
 Only what a linearizable history can do without is deleted, so that no operation is blamed for the absence of another:
-single reads, all operations on a connected group of values, everything before a blind write (`checkers.engines.cuts`)
-or, under the `with_gaps` model, anything. The deletions are repeated until none of them leaves a refuted history.
+single reads, all operations on a connected group of values, everything before a blind write (`checkers.engines.cuts`),
+the first pairs of a lock or queue (`checkers.explain.pairs`) or, under the `with_gaps` model, anything.
+The deletions are repeated until none of them leaves a refuted history.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,6 +16,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import decide
 from splitbrain.checkers.engines.cuts import beginning_at, latest_start, starts
 from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.explain.pairs import has_pairs, without_early_pairs
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models import Model, State, cas_argument
@@ -71,6 +73,8 @@ class FailingWindow(NamedTuple):
 
 def reduced(part: History, blocked: Operation, refuted: Refuter, begins: Operation | None = None) -> FailingWindow:
     """Return as few of the operations as allowed deletions leave refuted, within the effort."""
+    if len(part) > FEW and has_pairs(refuted.model):
+        part = without_early_pairs(part, refuted.model, refuted)
     thorough = False
     while True:
         size, doubts = len(part), len(refuted.doubts)

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Budget, Meter, paced_by
 from splitbrain.checkers.formats import ignored, independent, json_events, jsonl, packed
 from splitbrain.checkers.formats.detect import FORMATS, Format, detect
 from splitbrain.checkers.formats.fields import Fields
@@ -124,7 +124,8 @@ def load(
         else:
             keyed = _add_events(recording, _events(form, chain(begin, file), fields, tail, limits), conventions)
     fields.require_complete(len(recording))
-    reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
+    with paced_by(meter or Meter(Budget())):
+        reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
     ignored.require_values(fields, reading.history)
     return replace(reading, fields=ignored.note(fields), doubt=ignored.doubt(fields, reading.history))
 

@@ -6,13 +6,14 @@ times decide nothing, since workers often take the time before they append; `che
 Operations given as intervals are ranked by time. Intervals are closed: at equal times, calls come before returns.
 """
 
-from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
 from operator import attrgetter
 
-from splitbrain.checkers.history.columns import Columns, LazyOperations, events_by_rank, taken
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.bulk import WORTH_CALLING, grouped
+from splitbrain.checkers.history.columns import Columns, LazyOperations, cached, events_by_rank, taken
 from splitbrain.checkers.history.intervals import checked, ranked
 from splitbrain.checkers.history.operation import (
     MISSING,
@@ -80,7 +81,7 @@ class History:
         """Return the history of events that have been read into columns, and perhaps paired."""
         pairs = pairs or recording.pair()
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
-        operations = recorded.cached()
+        operations = cached(recorded)
         columns = Columns(operations, *recorded.keyed(), pairs.events)
         return cls(operations, recording.source, columns, recording.disorder())
 
@@ -93,48 +94,34 @@ class History:
         operations = list(operations)
         if any(map(_lacks_a_time, operations)) and _are_ranked(operations):
             return cls(sorted(operations, key=_call_rank), source)
-        found, events = ranked([checked(one, source, number) for number, one in enumerate(operations)])
+        found, events = ranked([checked(one, source, number) for number, one in enumerate(paced(operations))])
         return cls(found, source, Columns.of(found, events))
 
     def __len__(self) -> int:
         return len(self.operations)
 
     def __iter__(self) -> Iterator[Operation]:
-        return iter(self.operations)
+        return paced(self.operations)
 
     def at(self, places: Sequence[int]) -> Sequence[Operation]:
-        """Return the operations at these places, in that order."""
+        """Return the operations at these places, in that order. Those of a long history are not built yet."""
         return self.operations if places == range(len(self)) else taken(self.operations, places)
 
     def part(self, places: Sequence[int]) -> "History":
         """Return the history of only the operations at these places, which ascend."""
-        operations = self.at(places)
+        operations = cached(self.at(places))
         return History(operations, self.source, self.columns.part(operations, places))
 
     def by_key(self) -> Iterator["History"]:
-        """Yield the history of each key, the smallest first. O(n) in all."""
-        columns = self.columns
-        if len(columns.keys) <= 1:
+        """Yield the history of each key, the smallest first. O(n)."""
+        if len(self.columns.keys) <= 1:
             yield self
-            return
-        places, events = [array("q") for _ in columns.keys], [array("q") for _ in columns.keys]
-        new = array("q")
-        for place, key in enumerate(columns.key):
-            new.append(len(places[key]))
-            places[key].append(place)
-        key_of = columns.key
-        for code in columns.events:
-            if code >= 0:
-                events[key_of[code]].append(new[code])
-            else:
-                events[key_of[~code]].append(~new[~code])
-        for mine, theirs in sorted(zip(places, events, strict=True), key=lambda share: len(share[0])):
-            operations = taken(self.operations, mine)
-            yield History(operations, self.source, columns.at(operations, mine, theirs))
+        else:
+            yield from map(KeySplit(self).part, range(len(self.columns.keys)))
 
     def prefix(self, last: int) -> "History":
         """Return what was known when the operation at place `last` returned. Open operations are unfinished."""
-        operations = as_of(self.operations, self.operations[last].return_rank)
+        operations = cached(as_of(self.operations, self.operations[last].return_rank))
         return History(operations, self.source, self.columns.prefix(operations, ~last))
 
     def place_of(self, operation: Operation) -> int:
@@ -148,11 +135,31 @@ class History:
         return f"{self.source}: operation {operation.call_index}"
 
 
+class KeySplit:
+    """A history by key. Keys are numbered in order of size, the smallest first."""
+
+    def __init__(self, whole: History) -> None:
+        self.whole, columns = whole, whole.columns
+        self._places, self._events = grouped(columns.key, columns.events, len(columns.keys))
+
+    def places(self, first: int, end: int) -> Sequence[int]:
+        """Return the places of the operations on these keys, key after key."""
+        return self._places.between(first, end)
+
+    def part(self, number: int, *, lazily: bool = False) -> History:
+        """Return the history of a key; `lazily` if few of its operations are needed."""
+        places, events = self.places(number, number + 1), self._events.between(number, number + 1)
+        operations = taken(self.whole.operations, places)
+        if not lazily or len(places) < WORTH_CALLING:
+            operations = cached(operations)
+        return History(operations, self.whole.source, self.whole.columns.at(operations, places, events))
+
+
 def as_of(operations: Sequence[Operation], rank: int) -> Sequence[Operation]:
     """Return the operations that had been called by then, those that returned later as unfinished."""
     begun = bisect_left(operations, rank, key=_call_rank)
     if isinstance(operations, LazyOperations):
-        return operations.until(begun, rank).cached()
+        return operations.until(begun, rank)
     return [one if one.return_rank <= rank else _unfinished(one) for one in operations[:begun]]
 
 

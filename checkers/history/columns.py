@@ -5,9 +5,11 @@ Operations that no model can distinguish are of one *kind*. Each kind is stored 
 
 from abc import abstractmethod
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.bulk import gathered, unreturned
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
 
 MOST_CACHED: Final = 50_000  # operations of a history that are kept once they have been built
@@ -29,13 +31,10 @@ class LazyOperations(Sequence[Operation]):
     def examples(self) -> Sequence[Operation]:
         """One operation for all that differ only in values, process, key and time."""
 
-    @abstractmethod
-    def like(self, wanted: Callable[[Operation], bool]) -> Iterator[Operation]:
-        """Yield the operations whose example is wanted."""
 
-    def cached(self) -> Sequence[Operation]:
-        """Return a list of the operations if they are few, so that they are built only once."""
-        return list(self) if len(self) <= MOST_CACHED else self
+def cached(operations: Sequence[Operation]) -> Sequence[Operation]:
+    """Return a list of lazy operations if they are few, so that they are built only once."""
+    return list(operations) if isinstance(operations, LazyOperations) and len(operations) <= MOST_CACHED else operations
 
 
 class Columns:
@@ -96,7 +95,7 @@ class Columns:
         for number, place in enumerate(places):
             new[place] = number
         events = array("q")
-        for code in self.events:
+        for code in paced(self.events):
             if code >= 0:
                 if new[code] >= 0:
                     events.append(new[code])
@@ -123,17 +122,17 @@ class Columns:
     def prefix(self, operations: Sequence[Operation], last: int) -> "Columns":
         """Return the columns of the first operations, as they are given, and of the events up to `last`."""
         events, key = self.events[: self.events.index(last) + 1], self.key[: len(operations)]
-        kinds = self._kinds_of_prefix(operations) if self.counted else None
+        kinds = self._kinds_of_prefix(operations, events) if self.counted else None
         return Columns(operations, self.keys, key, events, kinds)
 
-    def _kinds_of_prefix(self, operations: Sequence[Operation]) -> "Kinds":
-        numbers = {name: number for number, name in enumerate(self.names)}
+    def _kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
+        numbers = {name: number for number, name in enumerate(paced(self.names))}
         kinds, kind = [*self.kinds], self.kind[: len(operations)]
-        for place, operation in enumerate(operations):
-            if operation.return_rank == NEVER:
-                kind[place] = numbers.setdefault(kind_key(operation), len(kinds))
-                if kind[place] == len(kinds):
-                    kinds.append(operation)
+        for place in paced(unreturned(events, len(operations))):
+            operation = operations[place]
+            kind[place] = numbers.setdefault(kind_key(operation), len(kinds))
+            if kind[place] == len(kinds):
+                kinds.append(operation)
         return Kinds([*numbers], kinds, kind)
 
 
@@ -150,7 +149,7 @@ class Kinds(NamedTuple):
         numbers: dict[object, int] = {}
         kinds: list[Operation] = []
         kind = array("q")
-        for operation in operations:
+        for operation in paced(operations):
             number = numbers.setdefault(kind_key(operation), len(kinds))
             if number == len(kinds):
                 kinds.append(operation)
@@ -160,7 +159,9 @@ class Kinds(NamedTuple):
 
 def _renumbered(column: "array[int]", places: Sequence[int]) -> "tuple[dict[int, int], array[int]]":
     """Return new numbers for the values of the column at these places, and the column in terms of them."""
-    found = [column[place] for place in places]
+    found = gathered(column, places)
+    if found and found == found[:1] * len(found):
+        return {found[0]: 0}, array("q", [0]) * len(found)
     numbers = {number: new for new, number in enumerate(dict.fromkeys(found))}
     return numbers, array("q", [numbers[number] for number in found])
 
@@ -168,13 +169,13 @@ def _renumbered(column: "array[int]", places: Sequence[int]) -> "tuple[dict[int,
 def taken(operations: Sequence[Operation], places: Sequence[int]) -> Sequence[Operation]:
     """Return the operations at these places."""
     if isinstance(operations, LazyOperations):
-        return operations.at(places).cached()
+        return operations.at(places)
     return [operations[place] for place in places]
 
 
 def events_by_rank(operations: Sequence[Operation]) -> "array[int]":
     """Return the calls and returns of ranked operations in order. O(n log n)."""
-    ranks = [(operation.call_rank, place) for place, operation in enumerate(operations)]
-    ranks += [(one.return_rank, ~place) for place, one in enumerate(operations) if one.return_rank != NEVER]
+    ranks = [(operation.call_rank, place) for place, operation in enumerate(paced(operations))]
+    ranks += [(one.return_rank, ~place) for place, one in enumerate(paced(operations)) if one.return_rank != NEVER]
     ranks.sort()
     return array("q", [code for _, code in ranks])

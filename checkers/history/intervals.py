@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import UNSET
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.limits import DEFAULT, make_room, too_deep
 from splitbrain.checkers.history.operation import NEVER, STATUSES, HistoryError, Operation
 from splitbrain.checkers.history.value_table import depth
@@ -75,17 +76,19 @@ def _is_time(time: object) -> bool:
 
 def ranked(operations: list[Operation]) -> "tuple[list[Operation], Integers]":
     """Return the operations with distinct ranks, in order of their calls, and their events."""
-    moments = [(operation.call_time, 0, operation.call_index, number) for number, operation in enumerate(operations)]
+    moments = [
+        (operation.call_time, 0, operation.call_index, number) for number, operation in enumerate(paced(operations))
+    ]
     moments += [
         (operation.return_time, 1, operation.return_index, number)
-        for number, operation in enumerate(operations)
+        for number, operation in enumerate(paced(operations))
         if operation.return_time is not None
     ]
     moments.sort()
     calls, returns, places = [0] * len(operations), [NEVER] * len(operations), [0] * len(operations)
     order: list[int] = []
     events = array("q")
-    for rank, (_, returning, _, number) in enumerate(moments):
+    for rank, (_, returning, _, number) in enumerate(paced(moments)):
         if returning:
             returns[number] = rank
             events.append(~places[number])
@@ -94,4 +97,4 @@ def ranked(operations: list[Operation]) -> "tuple[list[Operation], Integers]":
             events.append(len(order))
             order.append(number)
     replace: Callable[..., Operation] = msgspec.structs.replace
-    return [replace(operations[one], call_rank=calls[one], return_rank=returns[one]) for one in order], events
+    return [replace(operations[one], call_rank=calls[one], return_rank=returns[one]) for one in paced(order)], events

@@ -9,6 +9,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import MISSING, HistoryError, Operation
 from splitbrain.checkers.history.recording import INFO, TYPE, Pairs, Recording
@@ -50,12 +51,16 @@ def disorder(recording: Recording, pairs: Pairs) -> Disorder:
 
 def _numbers(pairs: Pairs) -> Iterator[int]:
     """Yield the calls and returns in order, as numbers of events."""
-    return (pairs.calls[code] if code >= 0 else pairs.ends[~code] for code in pairs.events)
+    return (pairs.calls[code] if code >= 0 else pairs.ends[~code] for code in paced(pairs.events))
 
 
 def _returned(recording: Recording, pairs: Pairs) -> Iterator[tuple[int, int]]:
     code = recording.code
-    return (pair for pair in zip(pairs.calls, pairs.ends, strict=True) if pair[1] >= 0 and code[pair[1]] & TYPE != INFO)
+    return (
+        pair
+        for pair in zip(paced(pairs.calls), pairs.ends, strict=True)
+        if pair[1] >= 0 and code[pair[1]] & TYPE != INFO
+    )
 
 
 def _problem(recording: Recording, pairs: Pairs) -> str:
@@ -131,7 +136,7 @@ class TimeOrder:
 
     def _history(self, in_turn: Iterable[int]) -> History:
         time, codes = self._recording.time, self._recording.code
-        keys = [(now, RETURN if code & TYPE else CALL, 0) for now, code in zip(time, codes, strict=True)]
+        keys = [(now, RETURN if code & TYPE else CALL, 0) for now, code in zip(paced(time), codes, strict=True)]
         for place, number in enumerate(in_turn):
             keys[number] = time[number], IN_TURN, place
         return History.of_recording(*_sorted(self._recording, self._pairs, keys))
@@ -140,11 +145,11 @@ class TimeOrder:
 def _sorted(recording: Recording, pairs: Pairs, keys: list[tuple[int, int, int]]) -> tuple[Recording, Pairs]:
     order = sorted(range(len(recording)), key=keys.__getitem__)
     new = array("i", [MISSING]) * (len(order) + 1)  # so that MISSING stays MISSING
-    for place, number in enumerate(order):
+    for place, number in enumerate(paced(order)):
         new[number] = place
     end_of, place_of = dict(zip(pairs.calls, pairs.ends, strict=True)), dict[int, int]()
     found = Pairs(array("i"), array("i"), array("q"))
-    for number in order:
+    for number in paced(order):
         if number in end_of:
             place_of[end_of[number]] = len(found.calls)
             found.events.append(len(found.calls))
@@ -162,12 +167,12 @@ def _ties(recording: Recording, pairs: Pairs) -> dict[int, dict[int, list[int]]]
     calls = sorted(ends, key=lambda call: (time[call], max(time[call], time[max(call, ends[call])])))
     ties: dict[int, dict[int, list[int]]] = defaultdict(dict)
     previous: dict[int, int] = {}
-    for call in calls:
+    for call in paced(calls):
         if previous.get(process[call]) == time[call]:
             ties[time[call]][process[call]] = []
         if call in end_of:
             previous[process[call]] = time[end_of[call]]
-    for call in calls if ties else ():
+    for call in paced(calls) if ties else ():
         for number in (call, end_of[call]) if call in end_of else (call,):
             if process[call] in ties.get(time[number], ()):
                 ties[time[number]][process[call]].append(number)

@@ -1,23 +1,45 @@
 """The operations of a recording, each built when it is asked for."""
 
 from array import array
-from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property, partial
+from itertools import chain, repeat
 from math import nan
-from typing import TYPE_CHECKING, overload
+from typing import TYPE_CHECKING, cast, overload
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.bulk import chosen, computed, first_places, gathered, where
 from splitbrain.checkers.history.columns import LazyOperations
-from splitbrain.checkers.history.operation import MISSING, NEVER, Key, Operation, Status
+from splitbrain.checkers.history.operation import MISSING, Key, Operation, Status
 from splitbrain.checkers.history.recording import FAIL, INFO, NO_VERSION, OK, TYPE, TYPE_BITS, Numbers, Recording
-from splitbrain.checkers.history.value_table import UNSET_CODE
+from splitbrain.checkers.history.value_table import KIND, PAIR, UNSET_CODE
 
 if TYPE_CHECKING:
     Integers = array[int]
 
+OUTLINED = 1 << 12  # operations at once
 STATUS: dict[int, Status] = {OK: "ok", FAIL: "fail", INFO: "info"}
+
+
+class _Outline(Struct, gc=False):
+    """What a step may know of an operation. It is built several times as fast."""
+
+    f: str
+    status: Status
+    error: str | None
+    value: object
+    result: object
+    key: object
+    version: int | None
+    actual: object
+    replied: int
+
+    @property
+    def echoed(self) -> bool:
+        return self.result is not None and self.result == self.value and not self.replied
 
 
 class RecordedOperations(LazyOperations):
@@ -44,7 +66,7 @@ class RecordedOperations(LazyOperations):
         return self._operation(self.calls[place], self.ends[place])
 
     def __iter__(self) -> Iterator[Operation]:
-        return map(self._operation, self.calls, self.ends)
+        return paced(map(self._operation, self.calls, self.ends))
 
     def at(self, places: Sequence[int]) -> "RecordedOperations":
         """Return the operations at these places, in that order."""
@@ -68,7 +90,9 @@ class RecordedOperations(LazyOperations):
 
     def until(self, count: int, rank: int) -> "RecordedOperations":
         """Return the first operations as they stood at that rank, without later completions."""
-        ends = array("i", [end if end <= rank else MISSING for end in self.ends[:count]])
+        ends = self.ends[:count]
+        for place in where(lambda end: end > rank, ends):
+            ends[place] = MISSING
         return RecordedOperations(self.recording, self.calls[:count], ends)
 
     def _operation(self, call: int, end: int) -> Operation:
@@ -101,42 +125,60 @@ class RecordedOperations(LazyOperations):
         actual = UNSET if r.actual is None else table.value(r.actual[end])
         return replace(one, version=version, actual=actual, error=error)
 
-    @cached_property
-    def return_ranks(self) -> "Integers":
-        """The return rank of each operation."""
-        code = self.recording.code
-        return array("q", [end if end >= 0 and code[end] & TYPE != INFO else NEVER for end in self.ends])
+    def outlines(self) -> list[Operation]:
+        """Return stand-ins for the operations, with only the fields that a step may read."""
+        r, calls, ends, (examples, shape) = self.recording, self.calls, self.ends, self.shapes
+        names, statuses = [one.f for one in examples], [one.status for one in examples]
+        fields: tuple[Iterable[object], ...] = (
+            [names[its] for its in shape],
+            [statuses[its] for its in shape],
+            [self._errors[its] for its in gathered(r.error, ends)] if r.error else repeat(None),
+            r.table.values(gathered(r.value, calls)),
+            r.table.values(gathered(r.value, ends)),
+            [r.key_values[its] for its in gathered(r.key, calls)] if r.key else repeat(None),
+            [None if its == NO_VERSION else its for its in gathered(r.version, ends)] if r.version else repeat(None),
+            r.table.values(gathered(r.actual, ends)) if r.actual else repeat(UNSET),
+            gathered(r.replied, ends) if r.replied else repeat(False),
+        )
+        found = cast(list[Operation], [*map(_Outline, *fields)])
+        for place in chosen([status == "info" for status in statuses], shape):  # which have no reply to gather
+            found[place] = self[place]
+        return found
 
     @cached_property
     def shapes(self) -> "tuple[list[Operation], Integers]":
         """One operation of each shape, and the shape of each operation.
 
-        Operations of one shape have the same name and status, and agree on whether they have a version or an `actual`,
-        and on whether the error is "mismatch".
+        Operations of one shape have the same name and status. If they returned, they also agree on whether they have a
+        version or an `actual`, and on whether the error is "mismatch".
         """
-        r = self.recording
-        code, version, error, actual = r.code, r.version, r.error, r.actual
-        ends, mismatch = self.ends, r.errors.get("mismatch", MISSING)
-        names = [code[end] if end >= 0 else code[call] | INFO for call, end in zip(self.calls, ends, strict=True)]
-        if version is not None or actual is not None or mismatch != MISSING:
-            for place, end in enumerate(ends):
-                ended = names[place] & TYPE != INFO
-                numbered = ended and version is not None and version[end] != NO_VERSION
-                saw = ended and actual is not None and actual[end] != UNSET_CODE
-                mismatched = end >= 0 and error is not None and error[end] == mismatch
-                names[place] = names[place] << 3 | numbered << 2 | saw << 1 | mismatched
-        numbers, first = Numbers(), 0
-        shape = array("i", [*map(numbers.__getitem__, names)])
-        return [self[first := names.index(name, first)] for name in numbers], shape
+        r, ends = self.recording, self.ends
+        called, ended, mismatch = (
+            gathered(r.code, self.calls),
+            gathered(r.code, ends),
+            r.errors.get("mismatch", MISSING),
+        )
+        names = codes = computed(lambda f, code, end: f | code & TYPE | (end < 0) * INFO, called, ended, ends)
+        for column, usual in ((r.version, NO_VERSION), (r.actual, UNSET_CODE), (r.error, mismatch)):
+            if column is not None:
+                names = computed(partial(_with_bit, usual), names, codes, gathered(column, ends))
+        firsts = first_places(names)
+        numbers = array("i", [0]) * (max((names[first] for first in firsts), default=0) + 1)
+        for number, first in enumerate(firsts):
+            numbers[names[first]] = number
+        return [self[first] for first in firsts], gathered(numbers, names)
 
     @property
     def examples(self) -> Sequence[Operation]:
         return self.shapes[0]
 
-    def like(self, wanted: Callable[[Operation], bool]) -> Iterator[Operation]:
-        examples, shape = self.shapes
-        chosen = [wanted(example) for example in examples]
-        return (self[place] for place, number in enumerate(shape) if chosen[number])
+    def without_simple_pair(self, f: str) -> Iterable[Operation]:
+        """Return the operations of that name whose argument is anything but a list of two simple values."""
+        r = self.recording
+        if f not in r.names:
+            return ()
+        named, codes, values = r.names[f] << TYPE_BITS, gathered(r.code, self.calls), gathered(r.value, self.calls)
+        return self.at(where(lambda code, value: (code == named) & (value & KIND != PAIR), codes, values))
 
     def keyed(self) -> "tuple[list[Key], Integers]":
         """Return the keys in order of their first calls, and which of them each operation is on."""
@@ -147,6 +189,19 @@ class RecordedOperations(LazyOperations):
         numbers = Numbers()
         key = array("q", [numbers[r.key[call]] for call in self.calls])
         return [r.key_values[number] for number in numbers], key
+
+
+def outlined(operations: Sequence[Operation]) -> Iterator[Operation]:
+    """Return the operations one by one, for a reader that needs no more of them than a step does."""
+    if not isinstance(operations, RecordedOperations):
+        return paced(operations)
+    stretches = (operations[start : start + OUTLINED] for start in range(0, len(operations), OUTLINED))
+    return paced(chain.from_iterable(map(RecordedOperations.outlines, stretches)))
+
+
+def _with_bit(usual: int, name: int, code: int, field: int) -> int:
+    """Return the name of a shape with one more bit: whether there is a reply, and a field of it has that value."""
+    return name << 1 | (code & TYPE != INFO) & (field == usual)
 
 
 class _Selection(RecordedOperations):
@@ -161,18 +216,15 @@ class _Selection(RecordedOperations):
 
     @cached_property
     def calls(self) -> "Integers":  # type: ignore[override]
-        return self._gathered(self._whole.calls)
+        return gathered(self._whole.calls, self._places)
 
     @cached_property
     def ends(self) -> "Integers":  # type: ignore[override]
-        return self._gathered(self._whole.ends)
+        return gathered(self._whole.ends, self._places)
 
     @cached_property
     def shapes(self) -> "tuple[list[Operation], Integers]":
         if "shapes" not in vars(self._whole):
             return super().shapes
         examples, shape = self._whole.shapes
-        return examples, self._gathered(shape)
-
-    def _gathered(self, column: "Integers") -> "Integers":
-        return array("i", [column[place] for place in self._places])
+        return examples, gathered(shape, self._places)

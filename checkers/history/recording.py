@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError
+from splitbrain.checkers.budget import Budget, Meter, SpentError, paced
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
 from splitbrain.checkers.history.stamps import EXPECTED, in_nanoseconds, stamp
@@ -310,7 +310,7 @@ class Recording:
         assert self.index is not None, "line numbers ascend"
         index = self.index
         order = array("q", sorted(range(len(self)), key=index.__getitem__))
-        for place in range(1, len(order)):
+        for place in paced(range(1, len(order))):
             first, second = order[place - 1], order[place]
             if index[first] == index[second]:
                 lines = f"{self.source}:{self.line[second]}: index {index[second]} is also on line"
@@ -326,7 +326,7 @@ class Recording:
 
     def _arrange(self, order: Sequence[int]) -> None:
         for name, column in self._columns().items():
-            setattr(self, name, array(column.typecode, [column[place] for place in order]))
+            setattr(self, name, array(column.typecode, [column[place] for place in paced(order)]))
 
     def _paired(self) -> Pairs:
         calls, ends, events = array("i"), array("i"), array("q")

@@ -8,9 +8,10 @@ from collections.abc import Callable, Container, Sequence
 from itertools import accumulate, count
 from typing import Any, NamedTuple
 
+from splitbrain.checkers.budget import between_passes, paced
+from splitbrain.checkers.history.bulk import computed, gathered
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.history.value_table import KEPT, KIND, KIND_BITS
 
 SHAPE, BEGIN, END, ROW = range(4)  # words of the row of a kind
 
@@ -44,10 +45,11 @@ class Texts(NamedTuple):
         if not {str}.issuperset(map(type, said)):
             return None
         first: list[dict[str, int]] = [{} for _ in shapes]  # a kind has the number and the row of its first operation
-        kind = array("q", [first[its].setdefault(text, place) for its, text, place in zip(shape, said, count())])
-        parts = [text if place == its else "" for its, text, place in zip(kind, said, count())]
+        kind = array("q", [first[its].setdefault(text, place) for its, text, place in zip(paced(shape), said, count())])
+        parts = [text if place == its else "" for its, text, place in zip(paced(kind), said, count())]
         joined = "".join(parts)
         ends = array("q", accumulate(map(len, parts if joined.isascii() else map(encode, parts)), initial=0))
+        between_passes(len(kind))
         rows = array("q", [0]) * (ROW * len(kind))
         rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = array("q", shape), ends[:-1], ends[1:]
         return cls(encode(joined), shapes, rows, kind)
@@ -59,10 +61,11 @@ def _columns(
     """Return one operation of each shape, and the shape and the text of each operation."""
     if isinstance(operations, RecordedOperations):
         (shapes, shape), recording = operations.shapes, operations.recording
-        is_read, kept, value = [one.f in reads for one in shapes], recording.table.kept, recording.value
-        rows = zip(shape, operations.calls, operations.ends, strict=True)
-        codes = [value[end if is_read[its] else call] for its, call, end in rows]
-        return shapes, shape, [kept[code >> KIND_BITS] if code & KIND == KEPT else None for code in codes]
+        is_read = gathered(array("b", [one.f in reads for one in shapes]), shape)
+        said_at = computed(
+            lambda call, end, read: call + (end - call) * read, operations.calls, operations.ends, is_read
+        )
+        return shapes, shape, recording.table.values(paced(gathered(recording.value, said_at)))
     examples = {(one.f, one.status): one for one in operations}
     numbers = dict(zip(examples, count()))
     said = [one.result if one.f in reads else one.value for one in operations]

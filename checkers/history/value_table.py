@@ -5,7 +5,7 @@ Everything else is stored once, in a table.
 """
 
 from array import array
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from types import NoneType
 
 from msgspec import UNSET
@@ -85,6 +85,18 @@ class ValueTable:
         if kind == KEPT:
             return self.kept[number]
         return self.value(self.pairs[2 * number]), self.value(self.pairs[2 * number + 1])
+
+    def values(self, codes: Iterable[Code]) -> list[object]:
+        """Return the same for many codes, without a call for each."""
+        kept, value = self.kept, self.value
+        return [
+            kept[code >> KIND_BITS]
+            if code & KIND == KEPT
+            else code >> KIND_BITS
+            if code & KIND == WHOLE
+            else value(code)
+            for code in codes
+        ]
 
     def parts(self, code: Code) -> tuple[Code, Code] | None:
         """Return the codes of the two elements of a pair of simple values, or None for any other value."""

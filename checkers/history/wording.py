@@ -68,8 +68,8 @@ def _cut(text: str) -> str:
 
 def listed(values: Iterable[object], most: int = 5) -> str:
     """Return the first values and how many more there are."""
-    texts = [shown(value) for value in values]
-    return ", ".join(texts[:most]) + (f" and {len(texts) - most} more" if len(texts) > most else "")
+    every = [*values]
+    return ", ".join(map(shown, every[:most])) + (f" and {len(every) - most} more" if len(every) > most else "")
 
 
 def shown_key(key: object) -> str:

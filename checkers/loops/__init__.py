@@ -25,6 +25,11 @@ class Loops:
     search: Functions = MappingProxyType({"insert": transitions.insert})
     register: Functions = MappingProxyType(vars(register_kernel))
 
+    @property
+    def has_search(self) -> bool:
+        """Whether a search can begin without waiting for the compiler."""
+        return True
+
     def of(self, loop: Loop) -> Loop:
         """Return a function of this package, compiled if these loops are."""
         return loop

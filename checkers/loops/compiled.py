@@ -18,9 +18,11 @@ def interpreted() -> Loops:
 def compiled() -> Loops | None:
     """Return the compiled loops, or None without numba. Takes half a second to load, and several seconds once."""
     try:
-        import numba  # noqa: F401
+        import numba
         import numpy  # noqa: F401
     except ImportError:
+        return None
+    if getattr(numba.config, "DISABLE_JIT", False):  # as for coverage; pointers have no meaning in plain Python
         return None
     from splitbrain.checkers.loops.machine_code import Compiled
 

@@ -64,14 +64,15 @@ def cost(s: Search, config: int) -> int:
     """Return how unpromising a configuration is.
 
     First count the crashed operations that it used, then the open ones that it has not discharged, and the overwrites
-    that it cannot use again.
+    that it cannot use again. A `thrifty` pass does not mind open ones: in a crowd, discharging them early may use up
+    the only write of a value that is read later.
     """
     now, total = s.now, 0
     for crash_class in range(now.class_count):
         total += s.used[config * now.class_count + crash_class] * (now.most_open + 1)
     for word in range(now.mask_words):
         row = config * now.mask_words + word
-        burdens = s.open[word] & ~s.discharged[row] | s.visible[row]
+        burdens = s.visible[row] if now.thrifty else s.open[word] & ~s.discharged[row] | s.visible[row]
         while burdens:
             burdens &= burdens - 1
             total += 1

@@ -1,6 +1,6 @@
 """The integer loops compiled by numba, and the numpy arrays that they run on.
 
-Only this module and `checkers.loops.flat` import numpy and numba, and `checkers.loops.compiled` loads them when that
+Only this module and `checkers.loops.flat` import numba, and `checkers.loops.compiled` loads them when that
 pays off. The functions of the modules below are compiled as they are. numba caches the machine code of those that
 Python calls on disk, so that only the first run waits for the compiler.
 """
@@ -12,6 +12,7 @@ from collections.abc import Callable, MutableSequence
 from functools import cache
 from itertools import accumulate
 from operator import mul
+from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, cast
 
@@ -57,10 +58,17 @@ CALLED = {"fill_in", "run_in", "insert"}  # from Python
 Jit = Callable[[Any], Any]
 
 
+@numba.njit(inline="always")
+def _unpaced(items: Integers) -> Integers:
+    """Stand in for `budget.paced`: a compiled pass is over too soon to need the clock."""
+    return items
+
+
 def _compile(modules: tuple[ModuleType, ...], jit: Callable[[str], Jit]) -> Functions:
     """Return the functions of the modules, compiled to call each other. The modules stay as they are."""
     ours = {module.__name__ for module in modules}
     names = {name: value for module in modules for name, value in vars(module).items()}
+    names["paced"] = _unpaced
     # numba recompiles a function when its own file changes, but this one includes functions from all modules
     newest = max((str(module.__file__) for module in modules), key=os.path.getmtime)
     for name, function in list(names.items()):
@@ -106,6 +114,14 @@ class Compiled(Loops):
     search = _compile(SEARCH, _jit_search)
     register = _compile((register_kernel,), lambda _: _cached)
 
+    @property
+    def has_search(self) -> bool:
+        run: Any = self.search["run_in"]
+        if run.signatures or run.stats.cache_path is None:
+            return bool(run.signatures)
+        changed = os.path.getmtime(run.py_func.__code__.co_filename)
+        return any(code.stat().st_mtime >= changed for code in Path(run.stats.cache_path).glob("*.run_in-*.nbc"))
+
     def of(self, loop: Loop) -> Loop:
         return cast(Loop, _compile_alone(loop.__module__)[loop.__name__])
 
@@ -128,6 +144,8 @@ class Compiled(Loops):
         return np.full(size, value, dtype=np.int64) if value else np.zeros(size, dtype=np.int64)
 
     def array(self, values: Any) -> Integers:  # noqa: ANN401
+        if isinstance(values, range):  # which numpy would read one by one
+            return np.arange(values.start, values.stop, values.step, dtype=np.int64)
         return np.array(values, dtype=np.int64)
 
     def view(self, values: Any) -> Integers:  # noqa: ANN401

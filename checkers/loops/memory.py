@@ -1,5 +1,6 @@
 """The memory of an interpreted search."""
 
+from splitbrain.checkers.budget import between_passes
 from splitbrain.checkers.loops import keyed
 from splitbrain.checkers.loops.search_arrays import (
     CELL_WORDS,
@@ -15,6 +16,8 @@ from splitbrain.checkers.loops.search_arrays import (
 )
 
 NO_TRIE = Trie([], [], [], [])
+
+WORDS_AT_ONCE = 1 << 22  # copying gigabytes takes seconds
 
 
 class Memory:
@@ -49,7 +52,10 @@ class Memory:
         old = {name: self.array(name) for name in PLACE}
         self._allocate(sizes)
         for name, array in old.items():
-            self.array(name)[: len(array)] = array
+            for begin in range(0, len(array), WORDS_AT_ONCE):
+                piece = array[begin : begin + WORDS_AT_ONCE]
+                between_passes(len(piece))
+                self.array(name)[begin : begin + len(piece)] = piece
 
     def _allocate(self, sizes: Sizes) -> None:
         """Create arrays of these sizes, and keep all other registers."""

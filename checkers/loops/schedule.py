@@ -3,6 +3,7 @@
 A schedule has t where transaction t takes its snapshot, and ~t where it commits.
 """
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.recording import FAIL, OK
 from splitbrain.checkers.loops.dependencies import NONE, PROCESS, READ, WRITE, Table
 from splitbrain.checkers.loops.search_arrays import Integers
@@ -11,7 +12,7 @@ from splitbrain.checkers.loops.search_arrays import Integers
 def fill(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:
     """Write the schedule that an order of nodes stands for, and its commits alone. Return the number of these."""
     moments = count = 0
-    for node in order:
+    for node in paced(order):
         transaction = node // width
         if transaction < len(committed) and committed[transaction] == 1:
             if node % width == 1:
@@ -27,14 +28,14 @@ def respects_replies(table: Table, schedule: Integers, time: int) -> bool:
     """Return whether all that succeeded and none that failed take place, in the order of PROCESS, REALTIME or NONE."""
     count = len(table.status)
     snapshot, commit, latest = [NONE] * count, [NONE] * count, [NONE] * count
-    for moment, event in enumerate(schedule):
+    for moment, event in enumerate(paced(schedule)):
         if event >= 0 and snapshot[event] == NONE and table.status[event] != FAIL:
             snapshot[event] = moment
         elif event < 0 and snapshot[~event] != NONE and commit[~event] == NONE:
             commit[~event] = moment
         else:
             return False
-    for event in table.events:
+    for event in paced(table.events):
         transaction = max(event, ~event)
         session = table.process[transaction] if time == PROCESS else 0
         if commit[transaction] == NONE:
@@ -51,7 +52,7 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
     """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
     position = [NONE] * len(table.key)  # of each write among those of its key
     writer, written, committed = [NONE] * table.keys, [0] * table.keys, [0] * table.keys
-    for event in schedule:
+    for event in paced(schedule):
         transaction = max(event, ~event)
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             key = table.key[step]
@@ -76,13 +77,13 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
 def reads_versions(table: Table, commits: Integers, seen: Integers, only_committed: bool) -> bool:
     """Return whether each read saw of others a version that these commits make; if `only_committed`, before its own."""
     position, moment, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
-    for now, transaction in enumerate(commits):
+    for now, transaction in enumerate(paced(commits)):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             moment[step] = now
             if table.action[step] == WRITE:
                 position[step] = written[table.key[step]] if table.are_lists else 0
                 written[table.key[step]] += 1
-    for read in range(len(seen)):
+    for read in paced(range(len(seen))):
         for place in range(seen[read]):
             write = table.values[table.first_value[read] + place]
             if position[write] != place or (only_committed and moment[write] > moment[read]):

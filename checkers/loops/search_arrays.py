@@ -75,6 +75,7 @@ class Registers:
     worklist_size: int
     survivor_count: int
     sparing: int  # whether crashed operations are avoided while anything else helps
+    thrifty: int  # whether a narrow pass prefers configurations that have overwrites left
     # limits, and the cell of the table that is missing
     steps: int
     step_limit: int  # steps at which to pause and check the budget

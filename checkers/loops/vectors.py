@@ -52,14 +52,18 @@ def intern(pool: Integers) -> int:
     return draft
 
 
-def move(old: Integers, pool: Integers) -> None:
-    """Copy all vectors to an array of zeros whose length is a power of two."""
-    for place in range(old[DRAFT] + LINK):
-        pool[place] = old[place]
-    buckets = len(pool) // WORDS_OF_A_BUCKET
+def move(old: Integers, pool: Integers, vector: int, words: int) -> int:
+    """Copy about that many words, from a vector on, to an array of zeros whose length is a power of two.
+
+    Returns the next vector to copy.
+    """
+    buckets, end = len(pool) // WORDS_OF_A_BUCKET, min(old[DRAFT], vector + words)
+    pool[DRAFT], pool[LONGEST] = old[DRAFT], old[LONGEST]
     pool[BUCKETS], pool[BUCKET_MASK] = len(pool) - buckets, buckets - 1
-    vector = FIRST
-    while vector < pool[DRAFT]:
+    while vector < end:
+        for place in range(vector + LENGTH, vector + old[vector + LENGTH]):
+            pool[place] = old[place]
         head = bucket_of(pool, vector)
         pool[vector + LINK], pool[head] = pool[head], vector
         vector += pool[vector + LENGTH] - LINK
+    return vector

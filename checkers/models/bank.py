@@ -9,6 +9,7 @@ from decimal import Decimal
 from fractions import Fraction
 from math import isfinite
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
@@ -55,6 +56,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
         operations=frozenset({"transfer", "read"}),
         reads=frozenset({"read"}),
         reads_change_state=True,
+        likely_order=lambda operations: operations,  # if one order is legal, all are
         find_anomaly=_wrong_total(total, overdrafts),
     )
 
@@ -103,7 +105,7 @@ def _wrong_total(initial: State, overdrafts: bool) -> FindAnomaly:
         first: tuple[Operation, ...] = ()
         expected = initial
         reads = (one for one in operations if one.f == "read" and one.status == "ok" and one.returned)
-        for one in sorted(reads, key=lambda one: one.return_rank):
+        for one in paced(sorted(reads, key=lambda one: one.return_rank)):
             total = _total(one.result, overdrafts)
             if isinstance(total, str):
                 return Anomaly((one,), one, f", but {total}")

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from itertools import accumulate
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
@@ -57,10 +58,10 @@ class _Sums:
     """Sums of what was added before a given rank."""
 
     def __init__(self, adds: Sequence[Operation], rank: Callable[[Operation], int]) -> None:
-        ordered = sorted((one for one in adds if rank(one) != NEVER), key=rank)
-        self._ranks = [rank(one) for one in ordered]
-        self._positive = [0, *accumulate(max(0, one.value) for one in ordered)]
-        self._negative = [0, *accumulate(min(0, one.value) for one in ordered)]
+        ordered = sorted((one for one in paced(adds) if rank(one) != NEVER), key=rank)
+        self._ranks = [rank(one) for one in paced(ordered)]
+        self._positive = [0, *accumulate(max(0, one.value) for one in paced(ordered))]
+        self._negative = [0, *accumulate(min(0, one.value) for one in paced(ordered))]
 
     def before(self, rank: int) -> tuple[int, int]:
         """Return the sum of the positive and the sum of the negative additions."""
@@ -72,10 +73,12 @@ def out_of_bounds(initial: int) -> FindAnomaly:
     """Return the rule for a counter with that initial value."""
 
     def found(operations: Sequence[Operation]) -> Anomaly | None:
-        adds = [one for one in operations if one.f == "add" and one.status != "fail" and type(one.value) is int]
+        adds = [one for one in paced(operations) if one.f == "add" and one.status != "fail"]
+        if any(type(one.value) is not int for one in paced(adds)):
+            return None  # no bounds are known, and the step will say where
         called, returned = _Sums(adds, lambda one: one.call_rank), _Sums(adds, lambda one: one.return_rank)
-        reporting = [one for one in operations if one.returned and reports_total(one)]
-        for one in sorted(reporting, key=lambda one: one.return_rank):
+        reporting = [one for one in paced(operations) if one.returned and reports_total(one)]
+        for one in paced(sorted(reporting, key=lambda one: one.return_rank)):
             more, less = called.before(one.return_rank)
             definite_more, definite_less = returned.before(one.call_rank)
             least = initial + definite_more + less
@@ -96,7 +99,7 @@ def reports_total(one: Operation) -> bool:
 
 
 def _anomaly(one: Operation, least: int, most: int, adds: Sequence[Operation]) -> Anomaly:
-    core = {other.call_rank: other for other in adds if _matters(other, one, least)} | {one.call_rank: one}
+    core = {other.call_rank: other for other in paced(adds) if _matters(other, one, least)} | {one.call_rank: one}
     bounds = f"between {least} and {most}" if least < most else f"{least}"
     ordered = tuple(core[rank] for rank in sorted(core))
     return Anomaly(
@@ -123,13 +126,13 @@ def by_totals(initial: int) -> Callable[[Sequence[Operation]], list[Operation] |
     """Return `likely_order` for a counter with that initial value."""
 
     def likely_order(operations: Sequence[Operation]) -> list[Operation] | None:
-        adds = sorted((one for one in operations if one.f == "add"), key=_called, reverse=True)
-        if any(type(one.value) is not int or one.value < 0 or reports_total(one) for one in adds):
+        adds = sorted((one for one in paced(operations) if one.f == "add"), key=_called, reverse=True)
+        if any(type(one.value) is not int or one.value < 0 or reports_total(one) for one in paced(adds)):
             return None
-        reads = [one for one in operations if one.f == "read" and one.returned]
-        if any(type(one.result) is not int for one in reads):
+        reads = [one for one in paced(operations) if one.f == "read" and one.returned]
+        if any(type(one.result) is not int for one in paced(reads)):
             return None
-        reads.sort(key=lambda one: (one.result, one.call_rank))
+        reads.sort(key=lambda one: one.result)  # equals stay in order of their calls
         return _with_adds(reads, adds, initial)
 
     return likely_order
@@ -139,8 +142,8 @@ def _with_adds(reads: Sequence[Operation], adds: list[Operation], total: int) ->
     """Return the reads with the additions between them. `adds` has the one that was called first at its end."""
     order: list[Operation] = []
     called: list[tuple[int, int, Operation]] = []
-    limits = [*accumulate((one.return_rank for one in reversed(reads)), min, initial=NEVER)][::-1]
-    for read, limit in zip(reads, limits[:-1], strict=True):
+    limits = [*accumulate((one.return_rank for one in paced(reversed(reads))), min, initial=NEVER)][::-1]
+    for read, limit in paced(zip(reads, limits[:-1], strict=True)):
         while adds and adds[-1].call_rank < limit:
             one = adds.pop()
             heappush(called, (one.return_rank, one.call_rank, one))
@@ -150,7 +153,7 @@ def _with_adds(reads: Sequence[Operation], adds: list[Operation], total: int) ->
         if total != read.result:
             return None
         order.append(read)
-    rest = [one for *_, one in called if one.returned] + [one for one in adds if one.returned]
+    rest = [one for *_, one in called if one.returned] + [one for one in paced(adds) if one.returned]
     return [*order, *sorted(rest, key=_called)]
 
 

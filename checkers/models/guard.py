@@ -8,11 +8,12 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import fields, replace
 from inspect import signature
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 from msgspec import UNSET
 
+from splitbrain.checkers.budget import SpentError
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import HistoryError, Operation, kind_key
 from splitbrain.checkers.history.values import PLAIN, Boolean, exact_key, freeze, thaw
@@ -73,7 +74,7 @@ def mistakes_named(model: Model, history: History) -> Iterator[None]:
         one = columns.kinds[columns.names.index(name)] if name in columns.names else error.operation
         said = ModelRaisedError(error.model, error.did, one, error.why)
         raise ModelError(f"{history.where(one)}: {said}") from error.__cause__
-    except (HistoryError, ModelError):
+    except (HistoryError, ModelError, SpentError):
         raise
     except Exception as error:
         hints = _hints_of(model)
@@ -243,6 +244,7 @@ class UserStep:
 class _Observes(msgspec.Struct, frozen=True, eq=False):
     """A user's `observes`."""
 
+    users: ClassVar = True  # see `is_ours`
     model: Model
     plain: _Plain
 

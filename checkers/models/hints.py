@@ -3,12 +3,15 @@
 tests/checkers/test_parts.py compares each of them with brute force.
 """
 
-from collections.abc import Callable, Hashable, Iterable
+from bisect import bisect_right
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from itertools import accumulate
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.models.model import Model, Projections, State
 from splitbrain.checkers.models.registers import register
 
@@ -20,6 +23,23 @@ class Pair(Struct, frozen=True):
 
     def __repr__(self) -> str:
         return " and ".join(sorted(map(repr, self.elements)))
+
+
+class Undoings(NamedTuple):
+    """When the removes of an element or the releases of an owner returned, and the earliest call from each on."""
+
+    returns: Sequence[int] = ()
+    calls: Sequence[int] = (NEVER,)
+
+    @classmethod
+    def of(cls, operations: Iterable[Operation]) -> "Undoings":
+        latest_first = sorted(operations, key=lambda one: one.return_rank, reverse=True)
+        calls = [*accumulate((one.call_rank for one in latest_first), min, initial=NEVER)]
+        return cls([one.return_rank for one in reversed(latest_first)], calls[::-1])
+
+    def first_call_after(self, done: Operation) -> int:
+        """Return the earliest call of those that may have taken place after the operation, or NEVER. O(log n)."""
+        return self.calls[bisect_right(self.returns, done.call_rank)]
 
 
 Test = Callable[[Operation], bool]
@@ -42,7 +62,8 @@ def repeated(value: State) -> tuple[State] | None:
     found = items(value) if not isinstance(value, frozenset) else ()
     if len(found) == len(frozenset(found)):
         return None
-    return (next(one for place, one in enumerate(found) if one in found[:place]),)
+    first: dict[State, int] = {}
+    return (next(one for place, one in enumerate(found) if first.setdefault(one, place) < place),)
 
 
 def put_before(initial: State) -> Callable[[Iterable[Operation]], Test]:

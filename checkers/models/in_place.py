@@ -19,7 +19,8 @@ from splitbrain.checkers.models.sets import agrees
 def in_place(model: Model) -> tuple[Any, Step]:
     """Return an initial state and a step that may change it. After an illegal operation, the state is of no use."""
     if model.datatype not in _MUTABLE:
-        return model.initial, model.step
+        # A bound method is called faster than its object.
+        return model.initial, model.step.__call__ if isinstance(model.step, BuiltInStep) else model.step
     thawed, step = _MUTABLE[model.datatype]
     return thawed(model.initial), BuiltInStep(Model(model.name, model.initial, step)).__call__
 

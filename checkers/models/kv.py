@@ -1,11 +1,14 @@
 """A map of keys to text with `get`, `put` and `append`, key by key or as one state."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Hashable, Iterable
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import cache
+from itertools import pairwise
 from operator import attrgetter
 
-from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.models.hints import texts_before
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, frozen_initial
@@ -43,6 +46,7 @@ def kv_unsplit(initial: object = None) -> Model:
         "kv-unsplit",
         frozenset(),
         step,
+        datatype="kv-unsplit",
         operations=GETS | PUTS | APPENDS,
         reads=GETS,
         per_key=False,
@@ -93,6 +97,40 @@ def _merge_unseen_by_key(operations: Iterable[Operation]) -> Callable[[State], S
         return frozenset((key, merge[key](text)) for key, text in state)
 
     return merged
+
+
+def text_of_a_new_key(unsplit: Model) -> str | None:
+    """Return what the step of `kv_unsplit` takes each key to hold at first, or None if that is no text."""
+    appended = unsplit.step(frozenset(), Operation(f="append", value=".", call_time=0))
+    assert isinstance(appended, frozenset)
+    text: str = dict(appended)[None][:-1]
+    return None if unsplit.step(frozenset(), Operation(f="get", result=text, call_time=0)) is ILLEGAL else text
+
+
+def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tuple[Key, str, str, str]]:
+    """Yield every way in which an append can lead towards what a get returned: key, text before, value, text after."""
+    said = defaultdict[Key, defaultdict[str, set[str]]](lambda: defaultdict(set))
+    for one in paced(operations):
+        said[one.key][one.f].add(one.result if one.f == "get" else one.value)
+    for key, texts in paced(said.items()):
+        firsts, appended = {start, *texts["put"]}, texts["append"] - {""}
+        begun, continued = _found_at(firsts - {""}), _found_at(appended)
+        for got, following in paced(pairwise([*sorted(texts["get"]), ""])):
+            if following.startswith(got):
+                continue
+            ends = {*map(len, begun(got, 0) | firsts & {""})}
+            for end in filter(ends.__contains__, paced(range(len(got)))):
+                for value in sorted(continued(got, end)):
+                    ends.add(end + len(value))
+                    yield key, got[:end], value, got[:end] + value
+
+
+def _found_at(pieces: set[str]) -> Callable[[str, int], set[str]]:
+    """Return a function that says which of the pieces stand at a place in a text."""
+    head, sizes = min(map(len, pieces), default=0), defaultdict(set)
+    for piece in pieces:
+        sizes[piece[:head]].add(len(piece))
+    return lambda text, at: pieces & {text[at : at + size] for size in sizes.get(text[at : at + head], ())}
 
 
 def _kv_step(text: State, operation: Operation) -> State | Illegal:

@@ -15,6 +15,7 @@ from operator import attrgetter, itemgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.wording import shown
@@ -33,7 +34,7 @@ def found_it(contains: Operation) -> bool:
     return bool(contains.result)
 
 
-class _Element(Struct):
+class _Element(Struct, gc=False):
     initially: bool
     adds: list[Operation] = []
     removes: list[Operation] = []
@@ -77,7 +78,7 @@ class _Element(Struct):
 
 def _elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> dict[Hashable, _Element]:
     found: dict[Hashable, _Element] = {}
-    for one in operations:
+    for one in paced(operations):
         if one.f == "read" or one.status == "fail":
             continue
         element = found.get(one.value) or found.setdefault(one.value, _Element(one.value in initial))
@@ -87,13 +88,13 @@ def _elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> 
             (element.hits if one.result else element.misses).append(one)
     for read in _reads(operations)[-1:]:
         held = elements(read.result)
-        for name, element in found.items():
+        for name, element in paced(found.items()):
             (element.hits if name in held else element.misses).append(read)
     return found
 
 
 def _reads(operations: Sequence[Operation]) -> list[Operation]:
-    return [one for one in operations if one.f == "read" and one.status == "ok"]
+    return [one for one in paced(operations) if one.f == "read" and one.status == "ok"]
 
 
 def by_elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> list[Operation] | None:
@@ -101,20 +102,23 @@ def by_elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -
     moments = [(one.call_rank, DURING, one) for one in _reads(operations)]
     if len(moments) > 1:
         return None
-    at_once = [replace(one, return_rank=one.call_rank) if one.f == "read" else one for one in operations]
-    for element in _elements(at_once, initial).values():
+    at_once = [replace(one, return_rank=one.call_rank) if one.f == "read" else one for one in paced(operations)]
+    for element in paced(_elements(at_once, initial).values()):
         placed = element.placed() if element.is_unique else None
         if placed is None:
             return None
         moments += [one for one in placed if one[2].f != "read"]
-    moments.sort(key=itemgetter(0, 1))
-    return [one for _, _, one in moments]
+    moments.sort(key=itemgetter(1))
+    moments.sort(key=itemgetter(0))  # several times as fast as by both at once
+    return [one for _, _, one in paced(moments)]
 
 
 def wrong_answer(operations: Sequence[Operation], initial: frozenset[Hashable]) -> Anomaly | None:
     """Return the earliest contradiction among the operations on a unique element."""
     every = _elements(operations, initial).items()
-    found = [_anomaly(name, element) for name, element in every if element.is_unique and element.placed() is None]
+    found = [
+        _anomaly(name, element) for name, element in paced(every) if element.is_unique and element.placed() is None
+    ]
     return min(found, key=lambda anomaly: anomaly.blocked.return_rank, default=None)
 
 

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, TypeGuard
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, Projections, State, frozen_initial
 from splitbrain.checkers.models.registers import cas_register
@@ -160,7 +161,7 @@ def _written_before(initial: frozenset[tuple[State, State]]) -> Callable[[Iterab
 
     def possible(operations: Iterable[Operation]) -> Possible:
         first = dict(initial)
-        written = {(one.name, one.value) for operation in operations for one in _known(operation) if one.writes}
+        written = {(one.name, one.value) for operation in paced(operations) for one in _known(operation) if one.writes}
 
         def fits(operation: Operation) -> bool:
             for name, (found, _) in _views(operation).items():

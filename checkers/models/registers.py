@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec import UNSET
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, frozen_initial
 from splitbrain.checkers.models.stale_reads import Observation, Update, stale_cells
@@ -24,6 +25,16 @@ def saw_mismatch(operation: Operation) -> bool:
 def updates(operation: Operation) -> bool:
     """Return whether the operation wrote a value, if it took place."""
     return operation.f != "read" and operation.status != "fail"
+
+
+def value_after(operation: Operation) -> State:
+    """Return the value right after the operation, or UNSET for a failed cas that does not report it."""
+    value: State = operation.value
+    if operation.f == "read":
+        value = operation.result
+    elif operation.f == "cas":
+        value = operation.actual if operation.status == "fail" else cas_argument(operation)[1]
+    return value
 
 
 def holds_one_value(model: Model) -> bool:
@@ -75,6 +86,7 @@ def versioned_register(initial: object = None) -> Model:
         "versioned-register",
         start,
         _versioned_register_step,
+        datatype="versioned-register",
         operations=READ_WRITE_CAS,
         reads=READS,
         observes=saw_mismatch,
@@ -137,25 +149,23 @@ def _versioned_register_step(state: State, operation: Operation) -> State | Ille
     return (after, version) if not reported or operation.version == version else ILLEGAL
 
 
+def values_by_version(operations: Iterable[Operation]) -> dict[int, State]:
+    """Return the first value that a reply gives for each version."""
+    found: dict[int, State] = {}
+    for one in paced(operations):
+        if one.version is not None and one.returned and saw_mismatch(one) and (value := value_after(one)) is not UNSET:
+            found.setdefault(one.version, value)
+    return found
+
+
 def _known_versions(operations: Iterable[Operation]) -> Callable[[State], State | Illegal]:
-    """Return a function that rules out states that contradict a reply, or have more versions than there are updates."""
-    value_of: dict[int, State] = {}
-    updates = 0
-    for one in operations:
-        updates += one.f != "read" and one.status != "fail"
-        if (
-            one.version is not None
-            and one.returned
-            and saw_mismatch(one)
-            and (one.f != "cas" or one.actual is not UNSET or one.status == "ok")
-        ):
-            value = one.result if one.f == "read" else one.actual if one.status == "fail" else one.value
-            value_of.setdefault(one.version, value[1] if one.f == "cas" and one.status == "ok" else value)
+    """Return a function that rules out states that contradict a reply."""
+    value_of = values_by_version(operations)
 
     def possible(state: State) -> State | Illegal:
         assert isinstance(state, tuple)
         value, version = state
-        return state if version <= updates and value_of.get(version, value) == value else ILLEGAL
+        return state if value_of.get(version, value) == value else ILLEGAL
 
     return possible
 

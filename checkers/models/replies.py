@@ -6,16 +6,18 @@ replies as they were recorded.
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import chain
+from functools import partial
 from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import between_passes, paced
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.bulk import gathered, where
 from splitbrain.checkers.history.columns import Columns
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.recorded import RecordedOperations
+from splitbrain.checkers.history.recorded import RecordedOperations, outlined
 from splitbrain.checkers.history.recording import INVOKE, OK, TYPE_BITS
 from splitbrain.checkers.history.value_table import NOTHING
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean
@@ -47,9 +49,9 @@ def translated(history: History, model: Model) -> History:
         history = _with(history, [_as_write(one, f) if one.f in DELETES else one for one in history])
     operations = history.operations
     if _may_need_it(operations, model):
-        found = _without_refusals(operations, model)
+        found = _without_refusals(list(operations), model)
         history = _with(history, _without_nulls(found) if "get" in model.operations else found)
-    if model.name == "fenced-lock" and any(map(_hides_token, history)):
+    if model.name == "fenced-lock" and any(map(_hides_token, outlined(history.operations))):
         history = _with(history, [_with_token(one, history) if _hides_token(one) else one for one in history])
     if DRAIN in unknown and "dequeue" in model.operations:
         history = as_dequeues(history, _size(model.initial))
@@ -125,7 +127,7 @@ def _without_nulls(operations: Iterable[Operation]) -> list[Operation]:
         else replace(one, value=MISSING_TEXT)
         if one.f == "put" and one.value is None
         else one
-        for one in operations
+        for one in paced(operations)
     ]
 
 
@@ -133,16 +135,16 @@ def _without_refusals(operations: Sequence[Operation], model: Model) -> list[Ope
     """Return the operations with those as failed that answered that they did nothing."""
     answered = [one for one in operations if one.f in ANSWERED]
     replies: dict[str, set[object]] = {}
-    for one in answered:
+    for one in paced(answered):
         if one.status == "ok":
             replies.setdefault(one.f, set()).add(one.result)
-    writes_booleans = any(_has_boolean(one.value) for one in answered)
+    writes_booleans = any(_has_boolean(one.value) for one in paced(answered))
     refusals = {f: _refusals(f, said, writes_booleans, model) for f, said in replies.items()}
     return [
         replace(one, status="fail", error="mismatch" if one.f == "cas" else "refused")
         if one.status == "ok" and one.f in refusals and one.result in refusals[one.f]
         else one
-        for one in operations
+        for one in paced(operations)
     ]
 
 
@@ -166,11 +168,11 @@ def _may_need_it(operations: Sequence[Operation], model: Model) -> bool:
     """Return whether a reply may have to be translated, without building all operations of a long history."""
     has_texts = "get" in model.operations
     if not isinstance(operations, RecordedOperations):
-        return (
-            has_texts
-            or bool(CONDITIONAL & model.operations)
-            or Boolean in map(type, map(attrgetter("result"), operations))
-        )
+        if CONDITIONAL & model.operations and any(one.result == 0 for one in operations if one.f in CONDITIONAL):
+            return True
+        if has_texts and None in [one.result if one.f == "get" else one.value for one in operations]:
+            return True
+        return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
     code, value, names, table = recording.code, recording.value, recording.names, recording.table
     unusual = [FALSE] if table.has(FALSE) else []
@@ -183,5 +185,13 @@ def _may_need_it(operations: Sequence[Operation], model: Model) -> bool:
     if has_texts:
         about = (("put", INVOKE), ("get", OK))
         odd |= {names[name] << TYPE_BITS | kind: {NOTHING} for name, kind in about if name in names}
-    events = chain(operations.ends, operations.calls if has_texts else ())
-    return bool(odd) and any(event >= 0 and value[event] in odd.get(code[event], ()) for event in events)
+    for events in (operations.ends, operations.calls)[: 1 + has_texts] if odd else ():
+        between_passes(len(events))
+        codes, values = gathered(code, events), gathered(value, events)
+        if any(where(partial(_is_event, its, said), codes, values) for its in odd for said in odd[its]):
+            return True
+    return False
+
+
+def _is_event(code: int, value: int, its_code: int, its_value: int) -> bool:
+    return (its_code == code) & (its_value == value)

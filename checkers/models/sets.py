@@ -4,10 +4,11 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import pairwise
 from typing import NamedTuple
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.wording import shown
-from splitbrain.checkers.models.hints import Pair, element_projections, elements, put_before, repeated
+from splitbrain.checkers.models.hints import Pair, Undoings, element_projections, elements, put_before, repeated
 from splitbrain.checkers.models.membership import by_elements, found_it, wrong_answer
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, frozen_initial
 from splitbrain.checkers.models.stale_reads import FindAnomaly, Observation, Stale, Update, stale_observations
@@ -74,10 +75,10 @@ def lost_or_resurrected(initial: frozenset[Hashable]) -> FindAnomaly:
     """Return the rule for a set with these initial elements."""
 
     def found(operations: Sequence[Operation]) -> Anomaly | None:
-        changes = [one for one in operations if one.f not in READS and one.status != "fail"]
-        reads = sorted((one for one in operations if one.f == "read" and one.returned), key=_returned)
+        changes = [one for one in paced(operations) if one.f not in READS and one.status != "fail"]
+        reads = sorted((one for one in paced(operations) if one.f == "read" and one.returned), key=_returned)
         wrong = [_twice(reads), _extra(changes, reads, initial), _lost(changes, reads, initial)] if reads else []
-        if any(one.f == "contains" for one in operations):
+        if any(one.f == "contains" for one in paced(operations)):
             wrong.append(wrong_answer(operations, initial))
         first = min((one for one in wrong if one is not None), key=lambda one: _returned(one.blocked), default=None)
         return first or out_of_step([*changes, *reads])
@@ -91,7 +92,7 @@ def _returned(operation: Operation) -> int:
 
 def _twice(reads: Iterable[Operation]) -> Anomaly | None:
     """Return the first read that lists an element more than once."""
-    for one in reads:
+    for one in paced(reads):
         element = repeated(one.result)
         if element is not None:
             return Anomaly((one,), one, f", with {shown(element[0])} more than once: a duplicated element")
@@ -100,7 +101,7 @@ def _twice(reads: Iterable[Operation]) -> Anomaly | None:
 
 def _extra(changes: Sequence[Operation], reads: Sequence[Operation], initial: frozenset[Hashable]) -> Anomaly | None:
     """Return the first read with an element that was never added, or removed before and not added again."""
-    updates = [Update(one.value, PRESENT if one.f == "add" else ABSENT, one) for one in changes]
+    updates = [Update(one.value, PRESENT if one.f == "add" else ABSENT, one) for one in paced(changes)]
     observations = _informative(reads, changes)
     stale = next(stale_observations(updates, observations, lambda one: PRESENT if one in initial else ABSENT), None)
     return stale and _as_anomaly(stale)
@@ -111,10 +112,12 @@ def _informative(reads: Iterable[Operation], changes: Iterable[Operation]) -> It
 
     A read that returned later says the same again, which would take long to look at: sets may have many elements.
     """
-    removals = sorted((one for one in changes if one.f == "remove" and one.returned), key=_returned, reverse=True)
+    removals = sorted(
+        (one for one in paced(changes) if one.f == "remove" and one.returned), key=_returned, reverse=True
+    )
     seen: set[Hashable] = set()
     removed: set[Hashable] = set()
-    for one in reads:
+    for one in paced(reads):
         while removals and removals[-1].return_rank < one.return_rank:
             removed.add(removals.pop().value)
         found = elements(one.result)
@@ -135,12 +138,12 @@ def _as_anomaly(stale: Stale) -> Anomaly:
 def _lost(changes: Sequence[Operation], reads: Sequence[Operation], initial: frozenset[Hashable]) -> Anomaly | None:
     """Return the first read without an element that was certainly present."""
     spans = _spans(changes, initial)
-    moments = sorted([(one.start, 1, place) for place, one in enumerate(spans)])
-    moments += [(one.end, 0, place) for place, one in enumerate(spans) if one.end < NEVER]
+    moments = sorted([(one.start, 1, place) for place, one in paced(enumerate(spans))])
+    moments += [(one.end, 0, place) for place, one in paced(enumerate(spans)) if one.end < NEVER]
     moments.sort()
     there: dict[Hashable, _Certain] = {}
     next_moment = 0
-    for read in reads:
+    for read in paced(reads):
         while next_moment < len(moments) and moments[next_moment][0] < read.return_rank:
             _, begins, place = moments[next_moment]
             span = spans[place]
@@ -175,20 +178,19 @@ def _spans(changes: Iterable[Operation], initial: frozenset[Hashable]) -> list[_
     """Return when each element is certainly present: initially, and after each add that overlaps with no remove."""
     adds: dict[Hashable, list[Operation]] = {}
     removes: dict[Hashable, list[Operation]] = {}
-    for one in changes:
+    for one in paced(changes):
         (adds if one.f == "add" else removes).setdefault(one.value, []).append(one)
     found = []
     for element in initial:
         end = min((one.call_rank for one in removes.get(element, ())), default=NEVER)
         found.append(_Certain(-1, end, element, None))
-    for element, made in adds.items():
-        against = sorted(removes.get(element, ()), key=lambda one: one.call_rank)
-        for add in sorted((one for one in made if one.returned), key=_returned):
-            later = [one for one in against if one.return_rank > add.call_rank]
-            end = min((one.call_rank for one in later), default=NEVER)
+    for element, made in paced(adds.items()):
+        against = Undoings.of(removes[element]) if element in removes else Undoings()
+        for add in paced(sorted((one for one in made if one.returned), key=_returned)):
+            end = against.first_call_after(add)
             if end > add.return_rank:
                 found.append(_Certain(add.return_rank, end, element, add))
-                if not against:
+                if element not in removes:
                     break
     return found
 
@@ -214,7 +216,7 @@ def by_reads(operations: Sequence[Operation]) -> list[Operation] | None:
         return None
     adds, reads = parted
     order: list[Operation] = []
-    for read in reads:
+    for read in paced(reads):
         new = [adds.pop(element) for element in read.found & adds.keys()]
         order += [*sorted(new, key=_called), read.operation]
     return [*order, *sorted((one for one in adds.values() if one.returned), key=_called)]
@@ -224,7 +226,7 @@ def _parted(operations: Sequence[Operation]) -> tuple[dict[Hashable, Operation],
     """Return the add of each element, and the reads by size; None if the set does not only grow."""
     adds: dict[Hashable, Operation] = {}
     reads = []
-    for one in operations:
+    for one in paced(operations):
         if one.f == "read":
             reads += [_Read(elements(one.result), one)] if one.status == "ok" else []
         elif one.f == "add" and one.value not in adds:
@@ -245,13 +247,13 @@ def out_of_step(operations: Sequence[Operation]) -> Anomaly | None:
     if parted is None:
         return None
     adds, reads = parted
-    for first, second in pairwise(reads):
+    for first, second in paced(pairwise(reads)):
         if not first.found <= second.found:
             return _disagreement(first, second, adds)
-    found = {read.operation.call_rank: read.found for read in reads}
+    found = {read.operation.call_rank: read.found for read in paced(reads)}
     latest: Operation | None = None  # the one that was called last
     between: Operation | None = None  # the last read
-    for one in by_reads(operations) or ():
+    for one in paced(by_reads(operations) or ()):
         if latest is not None and one.return_rank < latest.call_rank:
             if one.f == latest.f == "read":
                 return _vanished(one, latest, _first(found[one.call_rank] - found[latest.call_rank], adds))

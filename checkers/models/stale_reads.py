@@ -11,21 +11,23 @@ n).
 """
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.wording import shown, shown_key
 from splitbrain.checkers.models.model import Anomaly
 
-_call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
+_call_rank, _return_rank = attrgetter("operation.call_rank"), attrgetter("operation.return_rank")
 
 
-class Update(NamedTuple):
+class Update(msgspec.Struct, frozen=True, gc=False):
     """An operation that leaves a value in a cell. If `appended`, it leaves a text that ends with the value."""
 
     cell: Hashable
@@ -40,7 +42,7 @@ class Update(NamedTuple):
         return seen == self.value
 
 
-class Observation(NamedTuple):
+class Observation(msgspec.Struct, frozen=True, gc=False):
     """What an operation that returned saw in a cell."""
 
     cell: Hashable
@@ -48,76 +50,40 @@ class Observation(NamedTuple):
     operation: Operation
 
 
-class _Makers(msgspec.Struct):
-    """The updates that leave the same value: when each was called, and the latest return so far."""
-
-    calls: list[int] = []
-    returns: list[int] = []
-
-    def add(self, operation: Operation) -> None:
-        self.calls.append(operation.call_rank)
-        self.returns.append(max(operation.return_rank, self.returns[-1] if self.returns else -1))
-
-    def latest_return(self, before: int) -> int:
-        """Return the latest return among those called before that rank, or -1."""
-        place = bisect_left(self.calls, before)
-        return self.returns[place - 1] if place else -1
-
-
 class _Cell:
-    """The updates of one cell."""
+    """The updates of one cell that have been called so far."""
 
     def __init__(self) -> None:
-        self.makers: dict[Hashable, _Makers] = {}
-        self.endings: dict[str, _Makers] = {}
+        self.makers: dict[Hashable, int] = {}  # the latest return of those that leave each value
+        self.endings: dict[Hashable, int] = {}  # and of those that append each text
         self.lengths: set[int] = set()
-        self.returned: list[Update] = []
-        self.ranks: list[int] = []
+        self.returned: list[Update] = []  # each returned before all that were called after it
+        self.ranks: list[int] = []  # of these returns
 
     def add(self, update: Update) -> None:
         """Add an update. Updates are added in order of their calls."""
+        returns, value, back = self.makers, update.value, update.operation.return_rank
         if update.appended:
-            text = str(update.value)
-            self.endings.setdefault(text, _Makers()).add(update.operation)
-            self.lengths.add(len(text))
-        else:
-            self.makers.setdefault(update.value, _Makers()).add(update.operation)
-        if update.operation.returned:
-            self.returned.append(update)
-
-    def close(self) -> None:
-        """Keep, of the updates that returned, each that was called later than all that returned before it."""
-        kept: list[Update] = []
-        for update in sorted(self.returned, key=lambda one: one.operation.return_rank):
-            if not kept or update.operation.call_rank > kept[-1].operation.call_rank:
-                kept.append(update)
-        self.returned, self.ranks = kept, [one.operation.return_rank for one in kept]
+            returns, value = self.endings, str(value)
+            self.lengths.add(len(value))
+        returns[value] = max(back, returns.get(value, -1))
+        while self.ranks and self.ranks[-1] > back:
+            del self.returned[-1], self.ranks[-1]
+        self.returned.append(update)
+        self.ranks.append(back)
 
     def latest(self, before: int) -> Update | None:
         """Return the update that was called last among those that returned before that rank."""
         place = bisect_left(self.ranks, before)
         return self.returned[place - 1] if place else None
 
-    def latest_return(self, seen: Hashable, before: int) -> int:
-        """Return the latest return of the updates called before that rank that could leave `seen`, or -1."""
-        found = [self.makers[seen]] if seen in self.makers else []
-        if isinstance(seen, str):
-            ends = (seen[len(seen) - length :] for length in self.lengths if length <= len(seen))
-            found += [self.endings[end] for end in ends if end in self.endings]
-        return max((makers.latest_return(before) for makers in found), default=-1)
-
-
-def cells_of(updates: Iterable[Update]) -> dict[Hashable, _Cell]:
-    """Return the cells, given their updates in order of their calls."""
-    cells: dict[Hashable, _Cell] = {}
-    for update in updates:
-        cells.setdefault(update.cell, _Cell()).add(update)
-    for cell in cells.values():
-        cell.close()
-    return cells
-
-
-NO_UPDATES = _Cell()
+    def latest_return(self, seen: Hashable) -> int:
+        """Return the latest return of the updates that could leave `seen`, or -1."""
+        made = self.makers.get(seen, -1)
+        if not isinstance(seen, str):
+            return made
+        ends = (seen[len(seen) - length :] for length in self.lengths if length <= len(seen))
+        return max([made, *(self.endings.get(end, -1) for end in ends)])
 
 
 class Stale(NamedTuple):
@@ -131,14 +97,18 @@ def stale_observations(
     updates: Iterable[Update], observations: Iterable[Observation], initial: Callable[[Hashable], Hashable]
 ) -> Iterator[Stale]:
     """Yield the impossible observations in order of their returns. `initial` returns what a cell held initially."""
-    cells = cells_of(sorted(updates, key=lambda one: one.operation.call_rank))
-    for seen in sorted(observations, key=lambda one: one.operation.return_rank):
-        cell, one = cells.get(seen.cell, NO_UPDATES), seen.operation
+    cells, coming = defaultdict[Hashable, _Cell](_Cell), paced(sorted(updates, key=_call_rank))
+    update = next(coming, None)
+    for seen in paced(sorted(observations, key=_return_rank)):
+        cell, one = cells[seen.cell], seen.operation
+        while update and update.operation.call_rank < one.return_rank:
+            cells[update.cell].add(update)
+            update = next(coming, None)
         latest = cell.latest(one.call_rank)
         at_first = seen.value == initial(seen.cell)
         if at_first if latest is None else latest.leaves(seen.value):
             continue
-        made = cell.latest_return(seen.value, one.return_rank)
+        made = cell.latest_return(seen.value)
         if made < (-1 if latest is None else latest.operation.call_rank) or made == -1:
             yield Stale(seen, latest if made >= 0 or at_first else None)
 
@@ -172,7 +142,7 @@ def stale_cells(
     def found(operations: Sequence[Operation]) -> Anomaly | None:
         updates: list[Update] = []
         observations: list[Observation] = []
-        for one in operations:
+        for one in paced(operations):
             new, seen = access(one)
             updates.extend(new)
             observations.extend(seen)

@@ -2,6 +2,7 @@
 
 from collections.abc import Hashable, Sequence
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.hints import items
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, frozen_initial
@@ -39,7 +40,7 @@ def _observes(operation: Operation) -> bool:
 
 def _given_twice(operations: Sequence[Operation]) -> Anomaly | None:
     first: dict[Hashable, Operation] = {}
-    for one in sorted((one for one in operations if one.returned), key=lambda one: one.return_rank):
+    for one in paced(sorted((one for one in operations if one.returned), key=lambda one: one.return_rank)):
         other = first.setdefault(one.result, one)
         if other is not one:
             core = tuple(sorted((other, one), key=lambda one: one.call_rank))

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import Meter, SpentError, paced
 from splitbrain.checkers.loops.dependencies import FREE, NONE, RW, WW
 from splitbrain.checkers.transactions.graph import LevelGraph, Path
 from splitbrain.checkers.transactions.levels import Cycle, Link, WriteOrder
@@ -40,7 +40,7 @@ class Search:
         self._first_step = loops.shared(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        for step, is_unordered in enumerate(loops.shared(versions.unordered)):
+        for step, is_unordered in enumerate(paced(loops.shared(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
             elif not table.are_lists and versions.seen[step] == 1:

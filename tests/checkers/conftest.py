@@ -14,11 +14,10 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 @pytest.fixture(scope="session")
 def corpus() -> Path:
-    """Return the folder of public histories: SPLITBRAIN_CORPUS, or one beside the checkout. Skip tests without one."""
-    folder = Path(os.environ.get("SPLITBRAIN_CORPUS", Path(__file__).parents[3] / "shared" / "corpus"))
-    if not folder.is_dir():
-        pytest.skip(f"no corpus of public histories at {folder}; set SPLITBRAIN_CORPUS")
-    return folder
+    """Return the folder of public histories that SPLITBRAIN_CORPUS names. Skip tests without one."""
+    if not (folder := os.environ.get("SPLITBRAIN_CORPUS")):
+        pytest.skip("no corpus of public histories; set SPLITBRAIN_CORPUS")
+    return Path(folder)
 
 
 @pytest.fixture(params=["interpreted", "compiled"])

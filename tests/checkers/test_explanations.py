@@ -1,6 +1,7 @@
 """All that is said about a violation is true, and no limit takes a violation back."""
 
 import os
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -85,9 +86,35 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
     assert results[-1].verdict == "invalid"
 
 
-def test_a_long_history_is_not_listed_past_the_limit() -> None:
-    assert Meter(Budget(seconds=2), count().__next__).listed(count()) is None
-    assert Meter(Budget()).listed(range(40_000)) == list(range(40_000))
+@pytest.mark.parametrize("engine", ["auto", "search"])
+@pytest.mark.parametrize("name", ["register", "kv"])
+def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, monkeypatch) -> None:
+    monkeypatch.setattr("splitbrain.checkers.engines.loops_for", lambda *_: loops)
+    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_UNREAD", 4)
+    write, read = ("put", "get") if name == "kv" else ("write", "read")
+    operations = [*(op(write, 2 * n, 2 * n + 3, "ab"[n > 5]) for n in range(20)), op(read, 50, 51, result="a")]
+    model, named = models.get(name), []
+
+    def rule(operations):
+        named.append(model.find_anomaly(operations))
+        return named[-1]
+
+    for limit in range(1, 200):
+        named.clear()
+        watched, budget = replace(model, find_anomaly=rule), Budget(seconds=limit)
+        verdict = check(operations, watched, engine=engine, budget=budget, clock=count().__next__).verdict
+        assert verdict == "invalid" or (verdict == "unknown" and not any(named)), limit
+    assert any(named)
+
+
+def test_a_contradiction_does_not_wait_for_the_compiler(monkeypatch) -> None:
+    pytest.importorskip("numba")
+    monkeypatch.setattr("splitbrain.checkers.loops.machine_code.Compiled.has_search", False)
+    monkeypatch.setattr("splitbrain.checkers.loops.machine_code.Compiled.memory", lambda *_: pytest.fail("compiled"))
+    searched = [op("write", n, 9, 1, key="b") for n in range(5)]
+    refuted = [op("write", 0, 2, 1, key="a"), op("write", 1, 3, 2, key="a"), op("read", 4, 5, key="a")]
+    result = check(refuted + searched, "register", all_keys=True, budget=Budget(seconds=1), clock=lambda: 0)
+    assert [one.verdict for one in result.keys] == ["invalid", "valid"]
 
 
 def test_the_time_limit_ends_what_never_reads_the_clock(tmp_path: Path) -> None:

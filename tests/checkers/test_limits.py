@@ -8,12 +8,13 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdict, check, models
+from splitbrain.checkers.budget import ITEMS_UNREAD, Meter
 from splitbrain.checkers.engines import decide
 from splitbrain.checkers.engines.decision import Answer
 from splitbrain.checkers.engines.reference import precedence, search
 from splitbrain.checkers.fates import unfinished
+from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.loops.compiled import compiled
 from sweeps import sweep
 
@@ -54,6 +55,27 @@ def test_a_witness_is_replayed_within_the_budget_or_not_believed() -> None:
     assert result.verdict is Verdict.UNKNOWN
     assert "before it was replayed" in result.reason
     assert clock.now < 13
+
+
+@pytest.mark.parametrize("name", ["counter", "set"])
+def test_no_pass_over_a_long_history_outlasts_the_limit(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second passes whenever an operation is built."""
+    clock, build = Clock(), RecordedOperations._operation
+
+    def slowly(*arguments: object) -> Operation:
+        clock.now += 1
+        return build(*arguments)
+
+    monkeypatch.setattr("splitbrain.checkers.history.columns.MOST_CACHED", 0)
+    history = History.of_events(
+        Event(type=kind, process=0, f="add", value=n if kind == "invoke" else n > 0)
+        for n in range(10 * ITEMS_UNREAD)
+        for kind in ("invoke", "ok")
+    )
+    monkeypatch.setattr(RecordedOperations, "_operation", slowly)
+    assert "the time budget of 10 s is spent" in check(history, name, budget=Budget(seconds=10), clock=clock).reason
+    assert clock.now < 2 * ITEMS_UNREAD
+    assert len(list(history)) == len(history), "the limit ends with the check"
 
 
 def test_the_obvious_order_is_tried_within_the_budget_of_steps() -> None:

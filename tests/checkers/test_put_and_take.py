@@ -4,6 +4,7 @@ from dataclasses import replace
 from itertools import count, permutations
 from random import Random
 
+import msgspec
 import pytest
 from checker_oracle import is_linearizable
 from fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
@@ -12,8 +13,9 @@ from services import plain, service_history
 from splitbrain.checkers import Budget, Event, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import put_and_take
-from splitbrain.checkers.engines.decision import Answer
-from splitbrain.checkers.engines.replay import replay, replays_compiled
+from splitbrain.checkers.engines.decision import Answer, Decision
+from splitbrain.checkers.engines.put_and_take_rows import rows_of
+from splitbrain.checkers.engines.replay import replay, replays_in_columns
 
 
 def timed(*rows):
@@ -135,13 +137,14 @@ def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch)
         recorded = History.of_events(events)
         both = recorded, History(list(recorded), "built")
         first, second = (put_and_take.decide(one, model, Meter(Budget()), loops) for one in both)
-        assert first == second, seed
+        assert first is second or msgspec.structs.replace(first, rows=None) == msgspec.structs.replace(
+            second, rows=None
+        ), seed
 
 
 @pytest.mark.parametrize("name", MODELS)
-def test_all_replays_accept_the_same_orders(name, monkeypatch):
-    pytest.importorskip("numba", reason="one of them is compiled")
-    monkeypatch.setattr("splitbrain.checkers.engines.replay.LONG", 0)
+def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
+    monkeypatch.setattr("splitbrain.checkers.engines.replay.loops_for", lambda _: loops)
     for seed in range(20):
         history = service_history(Random(seed), name, 4)
         for order in (*permutations(range(4)), *permutations(range(4), 3), (0, 1, 2, 3, 3)):
@@ -150,7 +153,8 @@ def test_all_replays_accept_the_same_orders(name, monkeypatch):
                 for model in (PURE[name], MODELS[name], plain(name))
             )
             assert pure == mutable, (seed, order)
-            assert pure <= replays_compiled(order, history, MODELS[name]) <= oracle, (seed, order)
+            claim = Decision(Answer.LINEARIZED, "", order=order, rows=rows_of(history.operations, MODELS[name], loops))
+            assert pure <= replays_in_columns(claim, history, range(4), MODELS[name]) <= oracle, (seed, order)
 
 
 @pytest.mark.parametrize("budget", [Budget(seconds=5), Budget(bytes=1000), Budget(steps=10)])

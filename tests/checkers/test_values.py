@@ -19,6 +19,7 @@ from splitbrain.checkers import (
     check,
     models,
 )
+from splitbrain.checkers.explain import PREFIX_SEARCHED
 from splitbrain.checkers.history.values import FALSE, TRUE, exact_key, freeze
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
@@ -270,6 +271,15 @@ def test_a_counter_takes_whole_numbers() -> None:
     for initial in (0.5, True, "1"):
         with pytest.raises(ModelError, match="model counter: the initial value must be a whole number, not"):
             models.counter(initial)
+
+
+@pytest.mark.parametrize(("amount", "total"), [(1.0, None), ("1", None), (None, 1)])
+def test_a_long_history_does_not_blame_a_read_for_a_malformed_addition(amount: object, total: int | None) -> None:
+    before = [op("read", 2 * n, 2 * n + 1, result=0) for n in range(PREFIX_SEARCHED)]
+    now = 2 * len(before)
+    last = [op("add", now, now + 3, value=amount, result=total), op("read", now + 1, now + 2, result=1)]
+    with pytest.raises(ModelError, match="a counter adds whole numbers"):
+        check(before + last, "counter")
 
 
 @pytest.mark.parametrize("initial", [{"x": 1, "y": [2]}, [["x", 1], ["y", [2]]], (("x", 1), ("y", (2,)))])

@@ -2,6 +2,7 @@
 
 import json
 import re
+from itertools import count
 from pathlib import Path
 from random import Random
 from xml.etree import ElementTree
@@ -135,6 +136,22 @@ def test_without_budget_the_verdict_is_unknown(budget):
     result = check(history("w x 1", "then w x 2", "then r x 1"), "rw-register", budget=budget)
     assert result.verdict is Verdict.UNKNOWN
     assert "budget" in result.reason
+
+
+def test_time_may_run_out_within_any_pass(monkeypatch):
+    given = history("append x 1; r y []", "append y 1; r x []", "then r x [1]")
+
+    def readings_until_decided():
+        verdicts = (
+            check(given, "list-append", budget=Budget(seconds=n), clock=count().__next__).verdict for n in count()
+        )
+        readings, verdict = next((n, one) for n, one in enumerate(verdicts) if one is not Verdict.UNKNOWN)
+        assert verdict is Verdict.INVALID
+        return readings
+
+    between_passes = readings_until_decided()
+    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_UNREAD", 1)
+    assert readings_until_decided() > between_passes + 20
 
 
 def test_a_history_in_which_nothing_succeeded_proves_nothing():

@@ -11,7 +11,7 @@ from splitbrain.checkers.engines.search.text_states import TextStates
 from splitbrain.checkers.engines.search.vector_states import VectorStates
 from splitbrain.checkers.history import History
 from splitbrain.checkers.loops import Loops
-from splitbrain.checkers.loops.compiled import loops_for
+from splitbrain.checkers.loops.compiled import interpreted, loops_for
 from splitbrain.checkers.models import Model
 
 if TYPE_CHECKING:
@@ -31,8 +31,8 @@ def decide(history: History, model: Model, meter: Meter, loops: Loops, refute: R
         within = meter.spend(allowance.steps) and meter.read_clock()
         if found.answer is not Answer.EXHAUSTED or not within:
             return found
-        loops = loops_for(len(history), load=True)
-    return _searched(history, model, meter, loops, refute)
+        loops = loops_for(len(history), load=meter.may_compile or not meter.is_late)
+    return _searched(history, model, meter, loops if meter.may_compile or loops.has_search else interpreted(), refute)
 
 
 def _searched(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute | None) -> Decision:

@@ -7,7 +7,7 @@ It fills the table cells that the kernel asks for, makes room, and reads the clo
 
 They alternate, each wider or longer than the last of its kind, since a history that one kind settles immediately may
 keep the other busy forever. If both take long, a depth-first search (`checkers.engines.search.depth_first`) takes turns
-as well. Where it runs compiled it goes first, except on registers, whose few states suit the frontier.
+as well. Where it runs compiled it goes first, except on models that suit the frontier.
 """
 
 from collections.abc import Callable
@@ -32,17 +32,20 @@ if TYPE_CHECKING:
 
 ALL = 0  # the width of a pass that keeps all configurations
 SHORT, UNLIMITED = 10, 1 << 32  # steps per event
-PASSES = ((8, UNLIMITED), (ALL, SHORT), (64, UNLIMITED), (1024, UNLIMITED), (ALL, UNLIMITED))
+THRIFTY = (64, UNLIMITED, True)  # see `dominance.cost`
+PASSES = ((8, UNLIMITED), (ALL, SHORT), (64, UNLIMITED), THRIFTY, (1024, UNLIMITED), (ALL, UNLIMITED))
 LATER = 2  # the turn before which rules are tried, and in short histories unsatisfiable operations
 DEEP_FROM = 3  # the turn from which on the depth-first search gets a share:
 STEPS_PER_DEEP_STEP, CELLS_PER_DEEP_STEP = 20, 3  # one step for so many steps or new cells
 MANY_CELLS, DEEP_STEPS_PER_CELL = 10_000, 2  # with so many, states rarely repeat, and going deep is better
 HEAD_START, MOST_HEAD_START = 150, 3_000_000  # steps per event and in all; about what the rules would cost
 COMPILED_DEEP_STEPS = 4  # for each step of the frontier, which takes about that much longer
+WIDE_FIRST = ("register", "versioned-register", "mutex", "kv-unsplit")  # few states, or operations that commute
 DEEP_SLICE = 400  # steps at once
 DEEP_SHARE = 0.25  # of the bytes left
 ENDS = (k.FINISHED, k.REFUTED)  # a pass that ends so cannot be resumed
 STATES_SHOWN, FEW_SHOWN = 10_000, 5
+BYTES_SHOWN = 500_000  # of all states; printing more would outlast the time limit
 BYTES_OF_A_CELL = 300  # of the table
 BYTES_OF_A_STATE = 200  # on top of the state itself
 LONG = 400  # events from which on unsatisfiable operations are looked for before the first pass
@@ -74,7 +77,7 @@ class Frontier:
         self._make_deep = deep
         self._deep: DepthFirst | None = None
         self._deep_steps = self._deep_bytes = self._cells = 0
-        self._goes_deep_first = isinstance(graph, VectorStates) and not graph.model.overwrites
+        self._goes_deep_first = isinstance(graph, VectorStates) and graph.model.datatype not in WIDE_FIRST
         self.graph = graph
         self.loops = loops
         self.name = "compiled search" if loops.compiled else "search"
@@ -265,8 +268,12 @@ class Frontier:
         return meter.spend(0, new + BYTES_OF_A_CELL * (len(graph.table) - before))
 
     def _states(self, most: int | None) -> tuple[State, ...]:
-        """Return the states at the current return, sorted by their text as far as they will be shown."""
-        states = {number: self.graph.state(number) for number in self.layout.states(STATES_SHOWN)}
+        """Return the states at the current return, sorted by their text as far as they will be shown, or none."""
+        states, size = {}, 0
+        for number in self.layout.states(STATES_SHOWN):
+            states[number] = self.graph.state(number)
+            if (size := size + size_of(states[number])) > BYTES_SHOWN:
+                return ()
         first = nsmallest(most or len(states), states, key=lambda number: repr(states[number]))
         return tuple(states.pop(number) for number in first) + tuple(states.values())
 

@@ -65,11 +65,11 @@ class Layout:
         self.now.key += 1
         self.now.key_begun = 0
 
-    def start(self, width: int, steps_an_event: int) -> None:
+    def start(self, width: int, steps_an_event: int, thrifty: int = False) -> None:
         """Begin another pass over the current key."""
         now = self.now
         now.width, now.pass_limit = width, now.steps + steps_an_event * now.event_count
-        now.pass_begun = 0
+        now.pass_begun, now.thrifty = 0, int(thrifty)
 
     def run(self, most_steps: int) -> int:
         """Run for at most that many steps, and return why the search stopped."""
@@ -116,6 +116,13 @@ class Layout:
         array, first = self._memory.array, self._first(key)
         order = self.loops.listed(array("order")[first : first + int(array("ordered")[key])])
         return [operation - first for operation in order] if first else order
+
+    def orders(self, keys: int) -> list[int]:
+        """Return the witnesses of the first keys one after the other, as places among all their operations."""
+        order, firsts, sizes = (
+            self.loops.listed(self._memory.array(it)) for it in ("order", "first_operation", "ordered")
+        )
+        return [place for key in range(keys) for place in order[firsts[key] : firsts[key] + sizes[key]]]
 
     def _first(self, key: int) -> int:
         """Return the number of the first operation on a key."""

@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
+from splitbrain.checkers.budget import between_passes
 from splitbrain.checkers.loops import Loops, vectors
-from splitbrain.checkers.loops.vectors import FIRST, LENGTH, LINK
+from splitbrain.checkers.loops.vectors import DRAFT, FIRST, LENGTH, LINK
 
-LEAST_WORDS = 1 << 11
+LEAST_WORDS, WORDS_AT_ONCE = 1 << 11, 1 << 18
 
 
 class Pool:
@@ -30,5 +31,7 @@ class Pool:
         return self._loops.listed(self.words[name : name + self.words[name + LENGTH]])
 
     def _move(self, size: int) -> None:
-        old, self.words = self.words, self._loops.filled(size, 0)
-        self._loops.lean(vectors.move)(old, self.words)
+        larger, move, vector = self._loops.filled(size, 0), self._loops.lean(vectors.move), FIRST
+        while (vector := move(self.words, larger, vector, WORDS_AT_ONCE)) < self.words[DRAFT]:
+            between_passes(WORDS_AT_ONCE)
+        self.words = larger

@@ -4,9 +4,12 @@ from collections.abc import Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.engines.search.pool import Pool
 from splitbrain.checkers.engines.search.state_graph import flag
 from splitbrain.checkers.history.columns import Columns
+from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.recording import Numbers
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.search_arrays import Integers
 from splitbrain.checkers.loops.transitions import IRRELEVANT
@@ -21,30 +24,37 @@ class VectorStates:
 
     initial_text = (0, 0)  # as `TextStates` has it, like `shape_flags` and `blob`
 
-    def __init__(self, model: Model, encoding: "Encoding", flags: Sequence[int], loops: Loops) -> None:
+    def __init__(
+        self, model: Model, encoding: "Encoding", kinds: Sequence[Operation], flags: Sequence[int], loops: Loops
+    ) -> None:
         self.model, self.encoding, self.loops = model, encoding, loops
         relevant = iter(encoding.programs)
         programs = [() if one == IRRELEVANT else next(relevant) for one in flags]
         begins = accumulate(map(len, programs), initial=len(programs) + 1)
-        self.rows = loops.array([*begins, *chain.from_iterable(programs)])
+        keys, part = sorted(encoding.table), Numbers()
+        table = len(keys), *keys, *map(encoding.table.get, keys)
+        self.rows = loops.array([*begins, *chain.from_iterable(paced(programs)), *table])
         self.flags, self.footprints = loops.array(flags), loops.filled(len(flags), 0)
+        if model.footprint:
+            self.footprints = loops.array([part[model.footprint(kind)] for kind in paced(kinds)])
         self.shape_flags, self.blob = loops.filled(0, 0), loops.bytes_of(b"")
         self.pool = Pool(encoding.initial, loops)
 
     @classmethod
     def of(cls, columns: Columns, model: Model, loops: Loops) -> "VectorStates | None":
         """Return the states of the model in that history, or None if its step has to be asked."""
-        from splitbrain.checkers.engines.search.encodings import ENCODERS
+        from splitbrain.checkers.engines.search.encodings import encoded
 
-        if model.datatype not in ENCODERS:
+        if not model.datatype:
             return None
-        flags = [flag(model, kind) for kind in columns.kinds]
+        present = set(columns.kind)  # a prefix keeps the kinds of later replies, which it must not know of
+        flags = [flag(model, kind) if n in present else IRRELEVANT for n, kind in enumerate(paced(columns.kinds))]
         relevant = [kind for kind, its in zip(columns.kinds, flags, strict=True) if its != IRRELEVANT]
         try:
-            encoding = ENCODERS[model.datatype](model.initial, relevant)
+            encoding = encoded(model, relevant)
         except ModelError:  # the step will say where
             return None
-        return None if encoding is None else cls(model, encoding, flags, loops)
+        return None if encoding is None else cls(model, encoding, columns.kinds, flags, loops)
 
     @property
     def words(self) -> Integers:

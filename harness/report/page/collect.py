@@ -212,7 +212,7 @@ def _data(
         end_ms=end_ms,
         unit="ms" if scale.timed else "events",
         workers=test.concurrency if test else None,
-        operations=columns(history.at(places), scale),
+        operations=columns(list(history.at(places)), scale),
         quantiles=quantiles,
         rates=rates,
         faults=faults,

@@ -1,31 +1,43 @@
-"""The replay of a witness of a queue or stack on integers, for histories so long that building operations takes longer
-than deciding them. It knows nothing of the sweeps.
+"""The replay of a witness on integers, for histories so long that building operations takes longer than deciding them.
+
+It knows nothing of any engine.
 """
 
 from splitbrain.checkers.loops.heap import pop, push
 from splitbrain.checkers.loops.search_arrays import Integers
-from splitbrain.checkers.loops.sweep import FIFO, IGNORED, LIFO, PRIORITY, PUT
+from splitbrain.checkers.loops.sweep import FIFO, LIFO, PRIORITY, PUT
+
+UNPLACED = -1  # the position of a relevant operation; that of the others is 0
 
 
-def keeps_real_time(order: Integers, events: Integers, role: Integers, position: Integers, returned: Integers) -> bool:
-    """Return whether all operations that returned are placed, each after all that had returned before its call."""
+def keeps_real_time(
+    order: Integers,
+    relevant: Integers,
+    events: Integers,
+    key: Integers,
+    position: Integers,
+    returned: Integers,
+    latest: Integers,
+) -> bool:
+    """Return whether all relevant operations that returned are placed, each after all that precede it on its key."""
+    for operation in relevant:
+        position[operation] = UNPLACED
     for number in range(len(order)):
-        if position[order[number]] or role[order[number]] == IGNORED:
+        if position[order[number]] != UNPLACED:
             return False
         position[order[number]] = number + 1
-    latest = 0
     for code in events:
         if code >= 0:
-            if 0 < position[code] < latest:
+            if 0 < position[code] < latest[key[code]]:
                 return False
-        elif role[~code] != IGNORED:
-            if position[~code] == 0:
-                return False
-            latest, returned[~code] = max(latest, position[~code]), 1
+        elif position[~code] == UNPLACED:
+            return False
+        else:
+            latest[key[~code]], returned[~code] = max(latest[key[~code]], position[~code]), 1
     return True
 
 
-def is_legal(
+def takes_in_turn(
     order: Integers,
     discipline: int,
     role: Integers,

@@ -6,29 +6,34 @@ was replayed, "invalid" a window or prefix that the reference search has rejecte
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 
 import msgspec
 
 from splitbrain.checkers import models
-from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter
+from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter, SpentError, paced, paced_by
 from splitbrain.checkers.engines import ENGINES, KeyDecisions, decide, relevant
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
-from splitbrain.checkers.engines.replay import UNFINISHED, replay, replays_compiled
+from splitbrain.checkers.engines.replay import UNFINISHED, replay, replays_in_columns
 from splitbrain.checkers.engines.shortcuts import RULES
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columns import LazyOperations
+from splitbrain.checkers.history.columns import LazyOperations, cached
 from splitbrain.checkers.history.operation import Event, HistoryError, Key, Operation
+from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
+from splitbrain.checkers.linearizable.many_keys import ValidKeys, replayed_together
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.drains import ending_last, reordered
+from splitbrain.checkers.models.drains import DRAIN, ending_last, reordered
 from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.models.transactions import has_isolation_levels
-from splitbrain.checkers.result import Result, Verdict, Violation, merge
+from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
 
+IN_COLUMNS_FROM = 5_000  # operations of a witness
 MOST_PROBED = 5
 MOST_ASKED = 3  # keys in a row with replies of a wrong type, after which the others are taken to have them too
 WHOLE_STEPS, WHOLE_STEPS_MORE = 50_000, 10  # to check a history as a whole that was checked key by key; per operation
@@ -62,7 +67,25 @@ def check(
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a Model of your own")
     meter = meter or Meter(budget, clock)
-    history = _as_history(history)
+    try:
+        with paced_by(meter):
+            history = _as_history(history)
+            return _by_model(history, model, engine, all_keys, meter, isolation)
+    except SpentError as spent:
+        return interrupted(spent, len(history) if isinstance(history, History) else 0)
+
+
+def interrupted(spent: SpentError, operations: int) -> Result:
+    """Return the result of a check whose time ran out in something `paced`."""
+    return Result(
+        verdict=Verdict.UNKNOWN, reason=f"{spent} in a pass over the history", engine="none", operations=operations
+    )
+
+
+def _by_model(
+    history: History, model: Model, engine: str, all_keys: bool, meter: Meter, isolation: str | None
+) -> Result:
+    """Return the result, with all that the kind of model asks for before and after the engines."""
     if has_isolation_levels(model) and engine == "auto":
         from splitbrain.checkers.transactions.decide import check_isolation
 
@@ -77,7 +100,8 @@ def check(
     with mistakes_named(model, history):
         result = _check(history, model, engine, all_keys, meter)
         if isinstance(model.step, UserStep):
-            probe(model, history.columns.kinds, _states_met(result, model))
+            with suppress(SpentError):  # the verdict stands without it
+                probe(model, history.columns.kinds, _states_met(result, model))
             if model.step.may_span_keys and len(history.columns.keys) > 1:
                 return _both_ways(result, history, model, engine, meter)
         if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
@@ -92,7 +116,8 @@ def _with_drains_in_order(result: Result, history: History, model: Model, engine
     def misplaced(valid: Result) -> Operation | None:
         return next(reordered((one for part in valid.keys or (valid,) for one in part.witness or ()), has_order), None)
 
-    if result.verdict is not Verdict.VALID or (dequeue := misplaced(result)) is None:
+    has_drains = DRAIN in map(attrgetter("recorded_as"), history.operations)
+    if result.verdict is not Verdict.VALID or not has_drains or (dequeue := misplaced(result)) is None:
         return result
     for stricter in ending_last(history):
         other = _check(stricter, model, engine, False, meter)
@@ -158,8 +183,10 @@ def check_versions(
     if result.verdict is not Verdict.INVALID:
         return counting.name, result
     other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter)
-    is_counted = other.verdict is Verdict.INVALID and models.may_be_counts(history)
-    return (counting.name, result) if is_counted else (growing.name, other)
+    with suppress(SpentError), paced_by(meter):
+        if other.verdict is Verdict.INVALID and models.may_be_counts(history):
+            return counting.name, result
+    return growing.name, other
 
 
 def _as_history(given: History | Iterable[Operation] | Iterable[Event]) -> History:
@@ -196,19 +223,36 @@ def _check(history: History, model: Model, engine: str, all_keys: bool, meter: M
     if not anything_completed(history, model):
         return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
     results: list[Result] = []
-    before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
-    for part, decision in KeyDecisions(history, model, engine, meter):
-        proved = _proved(part, decision, model, engine, meter, meter.steps - before, span)
-        results.append(_unless_mistyped(proved, history, model))
-        before = meter.steps
-        if results[-1].verdict is Verdict.INVALID and not all_keys:
-            break
-        if results[-1].verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
-            break
-        if sum(bool(one.question) for one in results[-MOST_ASKED:]) == MOST_ASKED:
-            break
+    try:
+        decisions = KeyDecisions(history, model, engine, meter)
+        first = replayed_together(decisions, model)
+        for result in _of_each_key(decisions.after(first.count if first else 0), history, model, engine, meter):
+            results.append(result)
+            if result.verdict is Verdict.INVALID and not all_keys:
+                break
+            if result.verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
+                break
+            if result.question and sum(bool(one.question) for one in results[-MOST_ASKED:]) == MOST_ASKED:
+                break
+    except SpentError as spent:
+        if not any(one.verdict is Verdict.INVALID for one in results):
+            return interrupted(spent, len(history))
     keys = len(history.columns.keys) if model.splits_keys else 1
-    return results[0] if keys < 2 else merged(results, keys, history)
+    return results[0] if keys < 2 else merged(results, keys, history, first)
+
+
+def _of_each_key(
+    decisions: Iterable[tuple[History, Decision]], history: History, model: Model, engine: str, meter: Meter
+) -> Iterator[Result]:
+    before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
+    for part, decision in decisions:
+        is_at_risk = decision.answer is Answer.REFUTED and meter.budget.seconds is not None
+        meter.may_compile &= not is_at_risk  # neither a better window nor more keys are worth losing the verdict
+        with paced_by(meter.with_grace() if is_at_risk else meter):
+            proved = _proved(part, decision, model, engine, meter, meter.steps - before, span)
+            result = _unless_mistyped(proved, history, model)
+        yield result
+        before = meter.steps
 
 
 def _unless_mistyped(result: Result, history: History, model: Model) -> Result:
@@ -236,30 +280,33 @@ def _proved(
 ) -> Result:
     """Return the result for one key after confirming the engine's decision."""
     places = relevant(history, model)
-    result = Result(
-        verdict=Verdict.UNKNOWN,
-        reason=_gave_up(decision, meter),
+    key, operations = history.columns.keys[0] if model.splits_keys else None, history.at(places)
+    result = partial(
+        Result,
         engine=decision.engine,
         why=decision.why,
         operations=len(history),
-        key=history.columns.keys[0] if model.splits_keys else None,
+        key=key,
         steps=steps,
-        relevant=history.at(places),
+        relevant=operations,
     )
     if decision.answer is Answer.LINEARIZED:
-        return _replayed(result, history, decision, model, meter)
+        if (witness := _replayed(history, places, decision, model, meter)) is None:
+            return result(
+                verdict=Verdict.UNKNOWN, reason=f"the {decision.engine} found a linearization, but {UNFINISHED}"
+            )
+        return result(verdict=Verdict.VALID, reason=valid_reason(len(history)), witness=witness)
     if decision.answer is Answer.EXHAUSTED:
-        return result
+        return result(verdict=Verdict.UNKNOWN, reason=_gave_up(decision, meter))
     from splitbrain.checkers.explain import EXACT, PREFIX_SEARCHED, as_named  # a valid history does without
 
-    named = partial(as_named, history, result.relevant, result.key, model, decision, meter, span)
-    explained = partial(_explained, history, places, result.key, model, decision, meter, span)
+    named = partial(as_named, history, operations, key, model, decision, meter, span)
+    explained = partial(_explained, history, places, key, model, decision, meter, span)
     # To explain a history takes a few passes over it, as deciding did.
-    is_late = meter.seconds_left is not None and meter.seconds_left < meter.seconds
     is_long = len(history) > PREFIX_SEARCHED
     violation = (
         named() or explained()
-        if is_long and (is_late or decision.engine in (RULES, PUT_AND_TAKE))
+        if is_long and (meter.is_late or decision.engine in (RULES, PUT_AND_TAKE))
         else explained() or named()
     )
     if violation is None and decision.engine not in EXACT and engine == "auto" and meter.read_clock():
@@ -269,9 +316,8 @@ def _proved(
         if not limited and not is_ours(model.step):
             raise ModelError(f"model {model.name} accepts what it rejected when the {decision.engine} asked; {IMPURE}")
         lost = ", but the budget ran out before it was confirmed" if limited else ", which another search denies"
-        reason = f"the {decision.engine} found a contradiction{lost}"
-        return replace(result, reason=reason)
-    return replace(result, verdict=Verdict.INVALID, reason=_refuted(violation), violation=violation)
+        return result(verdict=Verdict.UNKNOWN, reason=f"the {decision.engine} found a contradiction{lost}")
+    return result(verdict=Verdict.INVALID, reason=_refuted(violation), violation=violation)
 
 
 def _explained(
@@ -282,10 +328,13 @@ def _explained(
 
     if meter.seconds_left == 0:
         return None
-    part = history if len(places) == len(history) else history.part(places)
-    core = [bisect_left(places, place) for place in decision.core]
-    blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
-    return explain(part, key, model, msgspec.structs.replace(decision, core=core, blocked=blocked), meter, span)
+    with suppress(SpentError), paced_by(meter):
+        whole = History(cached(history.operations), history.source, history.columns)
+        part = whole if len(places) == len(whole) else whole.part(places)
+        core = [bisect_left(places, place) for place in paced(decision.core)]
+        blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
+        return explain(part, key, model, msgspec.structs.replace(decision, core=core, blocked=blocked), meter, span)
+    return None
 
 
 def _refuted(violation: Violation, keys: str = "") -> str:
@@ -293,25 +342,24 @@ def _refuted(violation: Violation, keys: str = "") -> str:
     return f"not linearizable. {violation.statement}{keys}"
 
 
-def _replayed(result: Result, history: History, decision: Decision, model: Model, meter: Meter) -> Result:
-    """Return a valid result once the witness was replayed within the time that is left."""
+def _replayed(
+    history: History, places: Sequence[int], decision: Decision, model: Model, meter: Meter
+) -> Sequence[Operation] | None:
+    """Return the witness once it was replayed, or None if the time that is left does not suffice."""
     order, mistake = history.at(decision.order), None
-    if not (decision.replayed or replays_compiled(decision.order, history, model)):
-        mistake = replay(order, result.relevant, model, meter.part())
+    is_long = isinstance(model.step, BuiltInStep) and (
+        isinstance(order, LazyOperations) or len(order) >= IN_COLUMNS_FROM
+    )
+    in_columns = is_long and meter.seconds_left != 0  # if that fails, the plain replay says why
+    if not (decision.replayed or (in_columns and replays_in_columns(decision, history, places, model))):
+        mistake = replay(order, history.at(places), model, meter.part())
     if mistake is UNFINISHED:
-        reason = f"the {result.engine} found a linearization, but {mistake}"
-        return replace(result, reason=reason)
+        return None
     if mistake is not None:  # with a pure step no engine makes this mistake
         raise ModelError(
-            f"model {model.name} rejects what it accepted when the {result.engine} asked: {mistake}; {IMPURE}"
+            f"model {model.name} rejects what it accepted when the {decision.engine} asked: {mistake}; {IMPURE}"
         )
-    reason = f"linearizable, {_count(result.operations, 'operation')} (witness replayed)"
-    return replace(
-        result,
-        verdict=Verdict.VALID,
-        reason=reason,
-        witness=order if isinstance(order, LazyOperations) else tuple(order),
-    )
+    return order if isinstance(order, LazyOperations) else tuple(order)
 
 
 def _gave_up(decision: Decision, meter: Meter) -> str:
@@ -335,36 +383,37 @@ def _require_known(history: History, model: Model) -> None:
         return
     operations = history.operations
     alike: Iterable[Operation] = history.columns.examples
-    if isinstance(operations, LazyOperations):
-        alike = operations.like(lambda one: one.f == "cas")
+    if isinstance(operations, RecordedOperations):
+        alike = operations.without_simple_pair("cas")
     for operation in alike:
         if operation.f == "cas" and not (isinstance(operation.value, tuple) and len(operation.value) == 2):
             raise ModelError(f"{history.where(operation)}: cas takes [old, new], not {operation.value!r}")
 
 
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}" if number == 1 else f"{number} {what}s"
-
-
-def merged(results: Sequence[Result], keys: int, history: History) -> Result:
-    """Return one result for all keys."""
+def merged(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:
+    """Return one result for all keys, given those that follow the `first` ones."""
+    engines = {(result.engine, result.why) for result in results}
+    if first:
+        engines.add((first.decision.engine, first.decision.why))
+    count = len(results) + (first.count if first else 0)
     verdict = merge(result.verdict for result in results)
     worst = [result for result in results if result.verdict is verdict]
-    checked = f"{keys} keys" if len(results) == keys else f"{len(results)} checked keys, of {keys} in all"
+    checked = f"{keys} keys" if count == keys else f"{count} checked keys, of {keys} in all"
     if verdict is Verdict.VALID:
-        reason = f"linearizable, {_count(len(history), 'operation')} on {keys} keys (witness replayed)"
+        reason = valid_reason(len(history), keys)
     elif worst[0].violation is not None:
         reason = _refuted(worst[0].violation, f" {len(worst)} of {checked}.")
     else:
         reason = f"key {one_line(shown_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
-    return Result(
+    whole = Result(
         verdict=verdict,
         reason=reason,
-        engine="+".join(sorted({result.engine for result in results})),
-        why="; ".join(sorted({f"{result.engine}, since {result.why}" for result in results})),
+        engine="+".join(sorted({engine for engine, _ in engines})),
+        why="; ".join(sorted(f"{engine}, since {why}" for engine, why in engines)),
         operations=len(history),
         steps=sum(result.steps for result in results),
         violation=worst[0].violation,
         keys=tuple(results),
         question=next((result.question for result in worst if result.question), ""),
     )
+    return whole._after_keys(first) if first else whole
