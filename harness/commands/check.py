@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 from click.exceptions import Exit
@@ -19,18 +19,17 @@ from msgspec.structs import replace
 from splitbrain import checkers
 from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
 from splitbrain.checkers.budget import Meter, SpentError
-from splitbrain.checkers.formats.fields import ROLES
 from splitbrain.checkers.formats.files import STANDARD_INPUT, history_in
 from splitbrain.checkers.formats.initial_value import InitialValue, read_initial_value
 from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history.limits import DEFAULT, FileLimits
 from splitbrain.checkers.result import Isolation
+from splitbrain.harness.commands import history_flags as flags
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal, one_line, printable
 from splitbrain.harness.commands.recorded_workload import counts_versions, isolation_of, workload_of
 from splitbrain.harness.errors import UsageError
 
-Choice = TypeVar("Choice", bound=str)
 GRACE_S = 0.5  # after the time limit, for a check to end by itself and say how far it got
 KILLED = "the process that checked it was killed, perhaps because memory ran out"
 MOST_NESTING = 10_000
@@ -108,17 +107,15 @@ class Checked(Struct, frozen=True):
 
 def check_command(
     paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
-    model: Annotated[str, Flag(help="The specification; auto uses the only one that fits.")] = AUTO,
-    isolation: Annotated[str | None, Flag(help="The level for transactions; by default strict-serializable.")] = None,
-    form: Annotated[
-        str, Flag("--format", help="jsonl, json, csv, edn, history-txt, jepsen-log; auto: by content.")
-    ] = "auto",
-    init: Annotated[str, Flag(help="The initial value as JSON or EDN, a map of them by key, or unknown.")] = "null",
-    failed_cas: Annotated[str, Flag(help="observe or ignore; auto: depends on the format.")] = "auto",
-    nil_read: Annotated[str, Flag(help="value or unknown: what a successful read of nil means.")] = "value",
-    keyed: Annotated[str, Flag(help="yes or no: whether values are [key value].")] = "auto",
-    order: Annotated[str, Flag(help="file or time: what orders events; auto: time for joined logs.")] = "auto",
-    fields: Annotated[list[str] | None, Flag("--field", help="What a field is called, such as result=got.")] = None,
+    model: flags.Model = AUTO,
+    isolation: flags.Isolation = None,
+    form: flags.Format = "auto",
+    init: flags.Init = "null",
+    failed_cas: flags.FailedCas = "auto",
+    nil_read: flags.NilRead = "value",
+    keyed: flags.Keyed = "auto",
+    order: flags.Order = "auto",
+    fields: flags.Fields = None,
     engine: Annotated[str, Flag(help="auto, register, search or reference.")] = "auto",
     time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None,
     memory_limit: Annotated[int | None, Flag(help="Bytes of memory per file.")] = None,
@@ -129,7 +126,7 @@ def check_command(
     explain: Annotated[bool, Flag(help="Say which unfinished operations must have happened.")] = False,
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False,
     graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None,
-    truncated_tail: Annotated[str, Flag(help="error or drop: an incomplete last line.")] = "error",
+    truncated_tail: flags.TruncatedTail = "error",
     invariants: Annotated[bool, Flag("--invariants", help="Check Raft traces: DIR/NODE/trace.jsonl.")] = False,
     as_json: Annotated[bool, Flag("--json", help="Only JSON on stdout.")] = False,
 ) -> None:
@@ -140,10 +137,10 @@ def check_command(
         raise Exit(check_traces(paths, Terminal(as_json)).exit_code)
     try:
         _require_valid_options(paths, model, engine, time_limit, memory_limit)
-        _require_level(isolation)
+        flags.require_level(isolation)
         _require_writable(graph)
         limits, budget = _limits(max_line, max_nesting, max_ratio), Budget(seconds=time_limit, bytes=memory_limit)
-        conventions = _conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
+        conventions = flags.conventions_of(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
         initial = read_initial_value(init, limits)
         explain = explain and not no_explain
         requests = [
@@ -173,28 +170,6 @@ def _report(checked: Sequence[Checked], graph: Path | None, as_json: bool) -> Ve
     return verdict
 
 
-def _conventions(
-    form: str, failed_cas: str, nil_read: str, truncated_tail: str, keyed: str, order: str, fields: Sequence[str]
-) -> formats.Conventions:
-    """Return the options that say how to read files. Raises UsageError for an unknown choice."""
-    return formats.Conventions(
-        form=_one_of("--format", form, "auto", *formats.FORMATS),
-        failed_cas=_one_of("--failed-cas", failed_cas, "auto", "observe", "ignore"),
-        nil_read=_one_of("--nil-read", nil_read, "value", "unknown"),
-        truncated_tail=_one_of("--truncated-tail", truncated_tail, "error", "drop"),
-        keyed=_one_of("--keyed", keyed, "auto", "yes", "no"),
-        order=_one_of("--order", order, "auto", "file", "time"),
-        fields=dict(map(_field, fields)),
-    )
-
-
-def _field(given: str) -> tuple[str, str]:
-    role, _, name = given.partition("=")
-    if role not in ROLES or not name:
-        raise UsageError(f"--field {given}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
-    return role, name.removeprefix(":")
-
-
 def _require_valid_options(
     paths: Sequence[Path], model: str, engine: str, time_limit: float | None, memory_limit: int | None
 ) -> None:
@@ -203,20 +178,13 @@ def _require_valid_options(
 
     if model != AUTO:
         models.get(model)
-    _one_of("--engine", engine, *ENGINES)
+    flags.one_of("--engine", engine, *ENGINES)
     if time_limit is not None and not time_limit > 0:  # which is how nan fails too
         raise UsageError(f"--time-limit {time_limit:g}: expected a number of seconds above 0")
     if memory_limit is not None and memory_limit <= 0:
         raise UsageError(f"--memory-limit {memory_limit}: expected a number of bytes above 0")
     if len(paths) > 1 and STANDARD_INPUT in map(str, paths):
         raise UsageError("standard input (-) must be the only file")
-
-
-def _require_level(isolation: str | None) -> None:
-    if isolation is not None:
-        from splitbrain.checkers.transactions.levels import LEVELS
-
-        _one_of("--isolation", isolation, *(level.name for level in LEVELS))
 
 
 def _require_writable(graph: Path | None) -> None:
@@ -397,13 +365,6 @@ def _draw(checked: Sequence[Checked], target: Path | None) -> None:
     pictures = [one.picture for one in checked if one.picture is not None]
     if target is not None and pictures:
         target.write_text(pictures[0], encoding="utf-8")
-
-
-def _one_of(option: str, given: str, *choices: Choice) -> Choice:
-    for choice in choices:
-        if given == choice:
-            return choice
-    raise UsageError(f"{option} {given}: expected one of {', '.join(choices)}")
 
 
 def _limits(line_bytes: int, nesting: int, ratio: int) -> FileLimits:

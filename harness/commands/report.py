@@ -5,12 +5,16 @@ from __future__ import annotations
 import sys
 import webbrowser
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
+from splitbrain.harness.commands import history_flags as flags
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
+
+if TYPE_CHECKING:
+    from splitbrain.harness.report.page.collect import FileMeaning
 
 STDOUT = Path("-")
 
@@ -24,33 +28,54 @@ def report_command(
     svg: Annotated[bool, Flag("--svg", help="Write an SVG image instead (needs splitbrain[report]).")] = False,
     open_page: Annotated[bool, Flag("--open", help="Open the page in a browser.")] = False,
     store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    model: flags.Model = "auto",
+    isolation: flags.Isolation = None,
+    form: flags.Format = "auto",
+    init: flags.Init = "null",
+    failed_cas: flags.FailedCas = "auto",
+    nil_read: flags.NilRead = "value",
+    keyed: flags.Keyed = "auto",
+    order: flags.Order = "auto",
+    fields: flags.Fields = None,
+    truncated_tail: flags.TruncatedTail = "error",
 ) -> None:
     """Write an HTML report of a run: the counterexample, all operations, latency, rate, nodes and faults.
 
     The report of a campaign has its failures, the verdicts by option, and what changed since the last one.
     """
+    from splitbrain.harness.report.page.collect import FileMeaning
+
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
     if open_page and output == STDOUT:
         raise UsageError("--open: needs a file; omit --output -")
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
+    conventions = flags.conventions_of(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
+    meant = FileMeaning(conventions, model, init, isolation)
+    flags.require_level(isolation)
+    if meant.flags and (path is None or path.is_dir()):
+        raise UsageError(f"{meant.flags[0]}: only for a history file, which {subject} is not")
     if path is None or (path / "campaign.json").exists():
         target = _write_campaign(store, subject, suffix, output)
     else:
-        target = _write_run(path, suffix, output)
+        target = _write_run(path, meant, suffix, output)
     if target != STDOUT:
         Terminal().lines([str(target)])
     if open_page:
         webbrowser.open(target.resolve().as_uri())
 
 
-def _write_run(path: Path, suffix: str, output: Path | None) -> Path:
+def _write_run(path: Path, meant: FileMeaning, suffix: str, output: Path | None) -> Path:
     """Write a page or an image of a run or a history, and return where."""
+    from splitbrain.checkers import ModelError
     from splitbrain.harness.report.page.collect import report
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
-    made = report(path)
+    try:
+        made = report(path, meant)
+    except ModelError as error:
+        raise UsageError(str(error)) from error
     if suffix == ".html":
         write_page(target, made.page())
     else:

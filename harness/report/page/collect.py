@@ -12,12 +12,15 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from splitbrain.checkers import formats
+from msgspec.structs import asdict
+
+from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.explain import counterexample as explained
-from splitbrain.checkers.formats.initial_value import InitialValue
+from splitbrain.checkers.formats.initial_value import read_initial_value
 from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.limits import DEFAULT
 from splitbrain.checkers.history.operation import STATUSES
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.replies import translated
@@ -73,12 +76,32 @@ class Report(NamedTuple):
         return document(self.story, self.data)
 
 
-def report(path: Path) -> Report:
+class FileMeaning(NamedTuple):
+    """What the options of `splitbrain check` say about a file."""
+
+    conventions: formats.Conventions = formats.USUAL
+    model: str = AUTO
+    init: str = "null"
+    isolation: str | None = None
+
+    @property
+    def flags(self) -> list[str]:
+        """Those that differ from the defaults, as a shell takes them."""
+        usual, given = (one._asdict() | asdict(one.conventions) for one in (GUESSED, self))
+        named = [(name, value) for name, value in given.items() if isinstance(value, str) and value != usual[name]]
+        named += [("field", f"{role}={name}") for role, name in self.conventions.fields.items()]
+        return [f"--{'format' if name == 'form' else name.replace('_', '-')} {shell(value)}" for name, value in named]
+
+
+GUESSED = FileMeaning()
+
+
+def report(path: Path, meant: FileMeaning = GUESSED) -> Report:
     """Return the report on a run directory, or on a history in any format that `splitbrain check` reads.
 
-    Raises `HistoryError` if it cannot be read.
+    Raises `HistoryError` if it cannot be read, and `ModelError` for a model or initial value that does not fit.
     """
-    return _of_run(path) if path.is_dir() else _of_file(path)
+    return _of_run(path) if path.is_dir() else _of_file(path, meant)
 
 
 def _of_run(directory: Path) -> Report:
@@ -130,10 +153,12 @@ def _results_of_row(directory: Path) -> SavedResults | None:
     )
 
 
-def _of_file(path: Path) -> Report:
-    reading = formats.load(path)
+def _of_file(path: Path, meant: FileMeaning) -> Report:
+    if meant.model != AUTO:
+        models.get(meant.model)
+    reading = formats.load(path, meant.conventions)
     history = reading.history
-    result = _by_guess(reading, Budget(seconds=_CHECK_LIMIT_S))
+    result = _judged(reading, meant, Budget(seconds=_CHECK_LIMIT_S))
     if result.violation is not None and "dequeue" in result.violation.judge.operations:
         history = translated(history, result.violation.judge)  # the window has a drain as its dequeues
     scale = Scale.of(history)
@@ -142,10 +167,10 @@ def _of_file(path: Path) -> Report:
     story = PageText(
         title=f"{path.name}: {result.verdict}",
         verdict=result.verdict,
-        heading=meaning(result.verdict, ()),
+        heading=meaning(result.verdict, (), meant.isolation),
         sentence=result.reason,
         notes=_notes(history, data),
-        commands=[("check again", f"splitbrain check {shell(str(path))}")],
+        commands=[("check again", " ".join(["splitbrain check", shell(str(path)), *meant.flags]))],
         evidence=counterexample(example, []) if example else "",
         tables=[],
         logs=[],
@@ -178,14 +203,17 @@ def _checked(history: History, limit_s: float, workload: str = "", isolation: st
         own = WORKLOADS.find(workload)()
         own.isolation = isolation
         return own.check(history, budget)
-    return _by_guess(formats.Reading(history, "jsonl", keyed=False), budget)
+    return _judged(formats.Reading(history, "jsonl", keyed=False), GUESSED, budget)
 
 
-def _by_guess(reading: formats.Reading, budget: Budget) -> Result:
-    """Return what `splitbrain check` says, or unknown where it would ask."""
+def _judged(reading: formats.Reading, meant: FileMeaning, budget: Budget) -> Result:
+    """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` if a model was named."""
+    initial = read_initial_value(meant.init, DEFAULT)
     try:
-        return ModelCheck(reading, AUTO, InitialValue(), Meter(budget)).judged().result
+        return ModelCheck(reading, meant.model, initial, Meter(budget), isolation=meant.isolation).judged().result
     except ModelError as error:
+        if meant.model != AUTO:
+            raise
         return Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(reading.history))
 
 
