@@ -15,6 +15,13 @@ _KINDS: Mapping[str, tuple[Finding, ...]] = {
 }
 """The records that every working cluster makes, and what their absence would be mistaken for."""
 
+_NAMING: Mapping[str, Finding] = {
+    "candidate": Finding.ELECTED_BY_FEW,
+    "acked_to": Finding.FOLLOWED_ANOTHER,
+    "answered_by": Finding.READ_CONFIRMED_BY_FEW,
+}
+"""The fields that name other nodes, and what an address or a number in place of a name would be mistaken for."""
+
 _NEED_EXACT_STATES = (
     Finding.TERM_WENT_BACK,
     Finding.VOTE_FORGOTTEN,
@@ -31,6 +38,7 @@ class Coverage:
         self._kinds: set[str] = set()
         self._traced = set(nodes)
         self._voters: set[str] = set()
+        self._named: dict[str, set[str]] = {field: set() for field in _NAMING}
         self._shows_votes = self._lacks_hash = self._lacks_state_hash = False
 
     def observe(self, batch: Batch) -> None:
@@ -43,15 +51,24 @@ class Coverage:
                 self._lacks_state_hash = True
             if record.config:
                 self._voters.update(record.config, record.outgoing or ())
+            if record.acked_to is not None:
+                self._named["acked_to"].add(record.acked_to)
+            if record.candidate is not None:
+                self._named["candidate"].add(record.candidate)
+            if record.answered_by:
+                self._named["answered_by"].update(record.answered_by)
 
-    def gaps(self) -> Iterator[str]:
-        """Yield what keeps the traces from proving that the invariants hold."""
+    def gaps(self, found: Collection[Finding]) -> Iterator[str]:
+        """Yield what keeps the traces from proving that the invariants hold, given what the rules have found."""
         if missing := self._missing_kinds():
             yield f"no trace has a record of the kind {' or '.join(missing)}"
         if not self._voters:
             yield "no record names the voters in `config`"
-        if untraced := sorted(voter for voter in self._voters if voter.partition("/")[0] not in self._traced):
+        if untraced := self._untraced(self._voters):
             yield f"the voter {untraced[0]} has no trace; directories must have the names that `config` has"
+        for field, finding in _NAMING.items():
+            if finding in found and self._is_misnamed(field):
+                yield f"`{field}` names {min(self._named[field])}, which has no trace; use the names of the directories"
         if self._lacks_hash:
             yield "append or apply records lack `hash`, so Log Matching and State Machine Safety are undecided"
         if self._lacks_state_hash:
@@ -63,6 +80,7 @@ class Coverage:
             yield from _KINDS[kind]
         if not self._voters:
             yield from (Finding.ELECTED_BY_FEW, Finding.COMMITTED_BY_FEW)
+        yield from (finding for field, finding in _NAMING.items() if self._is_misnamed(field))
         if not self._shows_votes:
             yield Finding.VOTE_LOST
         if self._lacks_hash:
@@ -74,6 +92,13 @@ class Coverage:
         """Yield what was not checked besides the gaps."""
         if "vote" in self._kinds and not self._shows_votes:
             yield "not checked, since no record has the field `vote`: whether a restarted node remembers its vote"
+
+    def _is_misnamed(self, field: str) -> bool:
+        """Return whether the field has names, but never that of a traced node."""
+        return 0 < len(self._named[field]) == len(self._untraced(self._named[field]))
+
+    def _untraced(self, names: Collection[str]) -> list[str]:
+        return sorted(name for name in names if name.partition("/")[0] not in self._traced)
 
     def _missing_kinds(self) -> list[str]:
         seen = self._kinds | {"save"} if "persist" in self._kinds else self._kinds

@@ -80,7 +80,7 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
             coverage.observe(batch)
             rules.observe(batch)
         rules.finish()
-        problem = problem or "; ".join(coverage.gaps()) or None
+        problem = problem or "; ".join(coverage.gaps(found)) or None
     except TraceError as error:
         problem = str(error)
     except OverflowError:

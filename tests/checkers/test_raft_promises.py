@@ -1,5 +1,7 @@
 """What nodes tell leaders and clients is checked when they say it, before it does any harm."""
 
+import re
+
 import pytest
 from traced_cluster import Cluster, broken, led_cluster
 
@@ -62,6 +64,61 @@ def test_an_ack_needs_no_term_even_where_the_terms_of_the_log_are_unknown(tmp_pa
 
 def test_an_ack_record_with_another_meaning_is_ignored(led):
     led.nodes[0].record("ack", index=9, follower="n2")
+    assert broken(led) == []
+
+
+def test_the_empty_reply_with_which_etcd_deposes_a_leader_is_no_acknowledgement(led):
+    _, n2, n3 = led.nodes
+    led.elect(n2, 2, n2, n3)
+    n3.record("ack", acked_to="n1", index=0, entry_term=0)
+    assert broken(led) == []
+
+
+@pytest.mark.parametrize("entry", [{"entry_term": 1}, {"index": 1, "entry_term": 0}])
+def test_an_ack_that_names_half_an_entry_is_not_compared_with_the_leaders_log(led, entry):
+    led.nodes[1].record("ack", acked_to="n1", **entry)
+    assert broken(led) == []
+
+
+def acknowledge_to_an_address(cluster):
+    cluster.nodes[1].record("ack", acked_to="10.0.0.1:7000", index=1, entry_term=1)
+
+
+def vote_for_a_number(cluster):
+    for node in cluster.nodes:
+        node.lines = [re.sub(r'"(vote|candidate)": "n1"', r'"\1": "1"', line) for line in node.lines]
+        node.state["vote"] = "1"
+
+
+def read_with_answers_of_numbers(cluster):
+    cluster.nodes[0].record("read", answered_by=["1", "2"])
+
+
+@pytest.mark.parametrize(
+    ("field", "misname"),
+    [
+        ("acked_to", acknowledge_to_an_address),
+        ("candidate", vote_for_a_number),
+        ("answered_by", read_with_answers_of_numbers),
+    ],
+)
+def test_a_node_by_another_name_is_a_flaw_of_the_trace_and_not_of_the_raft(led, field, misname):
+    misname(led)
+    result = led.check()
+    assert result.verdict == "unknown"
+    assert f"`{field}` names " in result.reason
+
+
+def test_numbers_in_place_of_all_names_are_no_violation(led):
+    led.nodes[1].record("ack", acked_to="n1", index=1, entry_term=1)
+    for node in led.nodes:
+        node.lines = [re.sub(r'"n(\d)"', r'"\1"', line) for line in node.lines]
+        node.state["vote"] = "1"
+    assert led.check().verdict == "unknown"
+
+
+def test_a_learner_without_a_trace_may_answer_beside_a_majority(led):
+    led.nodes[0].record("read", answered_by=["n2", "a learner"])
     assert broken(led) == []
 
 
