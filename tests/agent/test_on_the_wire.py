@@ -19,13 +19,14 @@ import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from leftovers import engine_client
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive, node_image
@@ -259,12 +260,10 @@ def local() -> Iterator[Run]:
 
 @contextmanager
 def two_containers() -> Iterator[Run]:
-    import docker
-
     name = f"splitbrain-wire-{secrets.token_hex(4)}"
     image = asyncio.run(node_image(DockerEngine(), print, None))
     wire = ["env", "PYTHONPATH=/opt", "python3", "/opt/wire.py"]
-    with closing(docker.from_env(timeout=DEADLINE_S)) as client:
+    with engine_client() as client:
         try:
             subnet = containers.create_network(client, name, None, internal=True)
             peer, ours = (start(client, name, image, str(subnet[number])) for number in (2, 3))

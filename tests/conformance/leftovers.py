@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from docker import DockerClient
 
 T = TypeVar("T")
+ENGINE_TIMEOUT_S = 300
+"""To remove a container, the engine waits until all that was written to its disk is synced, by anybody."""
 
 
 def pids_of(text: str) -> list[int]:
@@ -37,11 +39,15 @@ def _processes() -> Iterator[tuple[int, str, str]]:
         yield int(file.parent.name), command, directory
 
 
-def on_engine(ask: Callable[[DockerClient], T]) -> T:
-    """Return the engine's answer."""
+def engine_client() -> closing[DockerClient]:
     import docker
 
-    with closing(docker.from_env()) as client:
+    return closing(docker.from_env(timeout=ENGINE_TIMEOUT_S))
+
+
+def on_engine(ask: Callable[[DockerClient], T]) -> T:
+    """Return the engine's answer."""
+    with engine_client() as client:
         return ask(client)
 
 

@@ -27,6 +27,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from leftovers import engine_client
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import containers
@@ -295,9 +296,7 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
     run = f"splitbrain-{secrets.token_hex(4)}"
     with only_builder():
         image = asyncio.run(_image())
-    import docker
-
-    with closing(docker.from_env()) as client:
+    with engine_client() as client:
         try:
             subnet = containers.create_network(client, run, None, internal=True)
             machines = {}
@@ -390,9 +389,7 @@ _DROP = "INPUT -p tcp --dport 22 -j DROP"
 
 def from_outside(machine: Machine, script: str) -> str:
     """Run the shell script through the engine, which needs no SSH server, and return what it prints."""
-    import docker
-
-    with closing(docker.from_env()) as client:
+    with engine_client() as client:
         code, output = client.containers.get(machine.container).exec_run(["sh", "-euc", script])
     assert code == 0, output.decode()
     return str(output.decode())

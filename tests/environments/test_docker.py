@@ -10,7 +10,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import closing
 from dataclasses import replace
 from io import StringIO
 from pathlib import Path
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from leftovers import things_labelled
+from leftovers import engine_client, things_labelled
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.agents import AgentEnvironment
@@ -48,9 +47,7 @@ NET_ADMIN_ONLY = f"{1 << 12:016x}"
 
 @pytest.fixture
 def engine() -> Iterator[DockerClient]:
-    import docker
-
-    with closing(docker.from_env()) as client:
+    with engine_client() as client:
         yield client
 
 
