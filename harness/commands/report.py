@@ -43,7 +43,7 @@ def report_command(
 
     The report of a campaign has its failures, the verdicts by option, and what changed since the last one.
     """
-    from splitbrain.harness.report.page.collect import FileMeaning
+    from splitbrain.harness.report.page.collect import FileMeaning, history_file
 
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
@@ -54,8 +54,10 @@ def report_command(
     conventions = flags.conventions_of(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
     meant = FileMeaning(conventions, model, init, isolation)
     flags.require_level(isolation)
-    if meant.flags and (path is None or path.is_dir()):
-        raise UsageError(f"{meant.flags[0]}: only for a history file, which {subject} is not")
+    if meant.flags and path is None:
+        raise UsageError(f"{subject}: no such file, and {meant.flags[0]} is only for a history file")
+    if meant.flags and path is not None and history_file(path) is None:
+        raise UsageError(f"{meant.flags[0]}: only for a history file, which {subject} is not; omit it or name the file")
     if path is None or (path / "campaign.json").exists():
         target = _write_campaign(store, subject, suffix, output)
     else:
@@ -69,9 +71,11 @@ def report_command(
 def _write_run(path: Path, meant: FileMeaning, suffix: str, output: Path | None) -> Path:
     """Write a page or an image of a run or a history, and return where."""
     from splitbrain.checkers import ModelError
-    from splitbrain.harness.report.page.collect import report
+    from splitbrain.harness.report.page.collect import history_file, report
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
+    if target.exists() and target.samefile(history_file(path) or path):
+        raise UsageError(f"{target} is the history itself; name another file with --output")
     try:
         made = report(path, meant)
     except ModelError as error:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,11 +18,12 @@ from msgspec.structs import asdict
 from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.explain import counterexample as explained
+from splitbrain.checkers.formats.files import history_in
 from splitbrain.checkers.formats.initial_value import read_initial_value
 from splitbrain.checkers.formats.questions import AUTO, ModelCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.limits import DEFAULT
-from splitbrain.checkers.history.operation import STATUSES
+from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
@@ -51,7 +53,7 @@ from splitbrain.harness.report.page.spans import Spans
 from splitbrain.harness.report.runs import words
 from splitbrain.harness.report.text import meaning
 from splitbrain.harness.run.timeline import timeline
-from splitbrain.harness.store import HISTORY
+from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted import BadRecord, node_files
 from splitbrain.harness.workloads import WORKLOADS
@@ -101,7 +103,18 @@ def report(path: Path, meant: FileMeaning = GUESSED) -> Report:
 
     Raises `HistoryError` if it cannot be read, and `ModelError` for a model or initial value that does not fit.
     """
-    return _of_run(path) if path.is_dir() else _of_file(path, meant)
+    file = history_file(path)
+    return _of_run(path) if file is None else _of_file(file, meant)
+
+
+def history_file(path: Path) -> Path | None:
+    """Return the file itself, or the history in a directory of another tool, such as Jepsen; None for a run."""
+    if not path.is_dir():
+        return path
+    if not any((path / name).exists() for name in (HISTORY, DEFINITION, RESULTS, SUMMARY)):
+        with suppress(HistoryError):
+            return Path(history_in(path))
+    return None
 
 
 def _of_run(directory: Path) -> Report:
@@ -207,12 +220,12 @@ def _checked(history: History, limit_s: float, workload: str = "", isolation: st
 
 
 def _judged(reading: formats.Reading, meant: FileMeaning, budget: Budget) -> Result:
-    """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` if a model was named."""
+    """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` for a model or level."""
     initial = read_initial_value(meant.init, DEFAULT)
     try:
         return ModelCheck(reading, meant.model, initial, Meter(budget), isolation=meant.isolation).judged().result
     except ModelError as error:
-        if meant.model != AUTO:
+        if meant.model != AUTO or meant.isolation is not None:
             raise
         return Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(reading.history))
 
