@@ -65,6 +65,7 @@ class Ambush:
             trigger = await self._lookout.next(wanted, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns), sequel)
             if trigger is None and is_alone and wanted == ANY:
                 trigger = await self._lookout.next(COMMON, last_ns)
+                self._lookout.follow(wanted)  # what this strike brings about
             if trigger is None:
                 continue
             moment = RARE.get(trigger.kind, NAMED) if wanted == ANY else NAMED

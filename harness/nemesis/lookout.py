@@ -35,11 +35,8 @@ class Lookout:
 
         Of those that are wanted, only some are taken, unless they are of the kind `surely`.
         """
-        environment = self._environment
-        chances = {kind: moment.chance for kind, moment in RARE.items()} if wanted == ANY else {wanted: 1.0}
-        if self._followed != chances.keys() and not self._is_closed:
-            self._followed = set(chances)
-            environment.follow(list(chances), self._note)
+        environment, chances = self._environment, _chances(wanted)
+        self.follow(wanted)
         stale_ns = _STALE_NS if environment.origin else 0
         until_ns -= int(_SPREAD_S * 1e9) + 1
         environment.call_at(until_ns, self._wake)
@@ -58,6 +55,13 @@ class Lookout:
                 return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6)
         return None
 
+    def follow(self, wanted: str) -> None:
+        """Remember these records from now on, and no others."""
+        kinds = _chances(wanted).keys()
+        if self._followed != kinds and not self._is_closed:
+            self._followed = set(kinds)
+            self._environment.follow(list(kinds), self._note)
+
     def ignore(self, kind: str, until_ns: int) -> None:
         self._ignored_until_ns[kind] = until_ns
 
@@ -73,3 +77,7 @@ class Lookout:
     def _wake(self) -> None:
         if self._news is not None and not self._news.done():
             self._news.set_result(None)
+
+
+def _chances(wanted: str) -> dict[str, float]:
+    return {kind: moment.chance for kind, moment in RARE.items()} if wanted == ANY else {wanted: 1.0}

@@ -49,6 +49,8 @@ from splitbrain.harness.workloads import WORKLOADS
 _ENOUGH_UPDATES = 100
 """So many would have overlapped at least once if their clients had competed."""
 
+_CAUSE_RECORDS = "No record came to strike at: add a fault that causes one, such as partition, kill or membership."
+
 
 class Findings(msgspec.Struct):
     """What is known of a run besides its history.
@@ -321,7 +323,8 @@ def _nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place")
+        advice = _CAUSE_RECORDS if "events" in missing else ""
+        return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place", advice)
     if unproved := [f"inconclusive: {_problem(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))
     if not names:

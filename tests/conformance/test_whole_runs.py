@@ -98,6 +98,16 @@ def test_a_correct_cluster_is_valid_and_leaves_nothing(environment: str, tmp_pat
         assert things_of(harness) == []
 
 
+@pytest.mark.parametrize("environment", [LOCAL_SLOW, DOCKER_SLOW])
+def test_real_nodes_are_struck_after_their_records(environment: str, tmp_path: Path) -> None:
+    """On a busy machine a run may be inconclusive, but some strike is proved."""
+    with started(command(environment, tmp_path, 8, "events:pause:commit")) as harness:
+        output, notices = harness.communicate(timeout=DEADLINE_S)
+    assert harness.returncode in (0, 2), output + notices
+    proved = [row["resolved"] for row in json.loads(output)["faults"] if row["evidence"]]
+    assert any(strike.endswith("ms after commit") for strike in proved), output
+
+
 @pytest.mark.parametrize("environment", [LOCAL, DOCKER_SLOW])
 def test_an_interrupted_run_cleans_up(environment: str, tmp_path: Path) -> None:
     with started(command(environment, tmp_path, NEVER_S)) as harness:

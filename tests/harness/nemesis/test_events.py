@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -44,6 +45,13 @@ def test_frequent_records_do_not_crowd_out_rare_ones():
     assert records.count("snapshot_install") > records.count("snapshot_save") / 2 > 0
 
 
+def test_a_killed_node_loses_power_as_soon_as_it_has_started_again():
+    options = {**SMALL, "time_limit": 30, "interval": 0.5, "tuning": "snapshot-entries=2"}
+    struck = [window.resolved for window in simulate(seed=1, **options, nemesis="events").schedule]
+    sequels = [(then["kind"], then["record"]) for first, then in pairwise(struck) if first["kind"] == "kill"]
+    assert set(sequels) == {("power", "boot")}
+
+
 def test_the_power_fails_at_every_step_of_a_sync():
     run = simulate(seed=1, **{**SMALL, "time_limit": 40, "interval": 0.2}, nemesis="events:sync:vote,transfer")
     steps = [window.resolved["step"] for window in run.schedule if window.fault == "events"]
@@ -66,7 +74,9 @@ def test_a_strike_that_does_nothing_makes_the_run_inconclusive(kind, action, mon
 
 def test_without_a_record_it_is_skipped_with_all_and_missing_if_named(monkeypatch):
     monkeypatch.setattr(SimEnvironment, "follow", lambda *_: None)
-    assert simulate(seed=1, **SMALL, nemesis="events").reason == "inconclusive: no events took place"
+    named = simulate(seed=1, **SMALL, nemesis="events")
+    assert named.reason == "inconclusive: no events took place"
+    assert "add a fault" in named.results.checks["nemesis"].detail
     results = simulate(seed=1, **SMALL, nemesis="all").results
     assert "no rare trace record" in results.skipped["events"]
     assert "events" not in results.checks["nemesis"].reason
