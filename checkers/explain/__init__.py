@@ -145,7 +145,7 @@ def _by_reference(window: FailingWindow, meter: Meter) -> Answer:
 
 
 def _shortened(window: FailingWindow, why: str, model: Model, meter: Meter) -> tuple[FailingWindow, str]:
-    if model.name == "counter" and isinstance(model.step, BuiltInStep) and isinstance(model.initial, int):
+    if model.datatype == "counter" and isinstance(model.initial, int):
         return summed_up(window, why, model.initial, meter)
     if len(window.operations) > FEW and has_pairs(window.judge):
         refuted = Refuter(window.judge, meter.part(share=SHARE_TO_MINIMISE), STEPS_A_TEST)

@@ -30,7 +30,7 @@ from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.drains import DRAIN, ending_last, reordered
 from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
-from splitbrain.checkers.models.transactions import has_isolation_levels
+from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
 from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
 
 IN_COLUMNS_FROM = 5_000  # operations of a witness
@@ -89,7 +89,7 @@ def _by_model(
     if has_isolation_levels(model) and engine == "auto":
         from splitbrain.checkers.transactions.decide import check_isolation
 
-        return check_isolation(history, model.name, isolation, meter)
+        return check_isolation(history, built_in_name(model), isolation, meter)
     if isolation is not None:
         what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
         raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
@@ -111,7 +111,7 @@ def _by_model(
 
 def _with_drains_in_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
     """Return the result, but unknown unless some witness has the dequeues of each drain in the order of its reply."""
-    has_order = model.name != "unordered-queue"
+    has_order = "unordered-queue" not in (model.name, model.datatype)
 
     def misplaced(valid: Result) -> Operation | None:
         return next(reordered((one for part in valid.keys or (valid,) for one in part.witness or ()), has_order), None)

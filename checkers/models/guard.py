@@ -19,13 +19,20 @@ from splitbrain.checkers.history.operation import HistoryError, Operation, kind_
 from splitbrain.checkers.history.values import PLAIN, Boolean, exact_key, freeze, thaw
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model, ModelError, State
 from splitbrain.checkers.models.misuse import MisuseError, hashable_instead, may_change, misuse, snapshot
-from splitbrain.checkers.models.model import Hints, Projections
+from splitbrain.checkers.models.model import Hints, Projections, frozen_initial
 
 ALWAYS_TWICE, TWICE_EVERY = 32, 16  # the first calls are all made twice, then one in so many
 MOST_PLAIN = 100_000  # operations that are kept as they were recorded
 AS_RECORDED = PLAIN - {Boolean}
 PROBED_KINDS, PROBES = 100, 400
 PACKAGE = __name__.removesuffix("guard")
+NO_HINTS = {one.name: one.default for one in fields(Hints)}
+OF_INITIAL = (
+    *("datatype", "normalizer", "satisfiable", "values_of", "likely_order", "projections", "with_gaps", "relaxed"),
+    "find_anomaly",
+)
+OF_STEP = (*OF_INITIAL, "overwrites", "single_value", "versioned", "appends", "footprint", "commutes")
+"""The hints of built-in models that hold only for their own initial state, and only for their own step."""
 
 
 class ModelRaisedError(ModelError):
@@ -40,6 +47,7 @@ def guarded(model: Model) -> Model:
     """Return the same model with its functions guarded. Raises ModelError for a malformed initial state or step."""
     if isinstance(model.step, BuiltInStep | UserStep):
         return model
+    model = _without_stale_hints(model)
     ours = is_ours(model.step)
     if not ours:
         _require_hash(model)
@@ -60,6 +68,22 @@ def guarded(model: Model) -> Model:
         if is_ours(model.projections and model.projections.project)
         else _projections(model.projections, plain),
     )
+
+
+def _without_stale_hints(model: Model) -> Model:
+    """Return a built-in model that a user has altered without the inherited hints that may not hold for it."""
+    original = model._original
+    if original is None or not is_ours(original.step):
+        return model
+    stale: Sequence[str] = ()
+    if model.step is not original.step:
+        stale = OF_STEP
+    elif exact_key(model.initial) != exact_key(original.initial):
+        model, stale = replace(model, initial=frozen_initial(model.name, model.initial)), OF_INITIAL
+    elif model.projections is not original.projections:  # which its rules name
+        stale = ("find_anomaly",)
+    unset: dict[str, Any] = {name: NO_HINTS[name] for name in stale if getattr(model, name) == getattr(original, name)}
+    return replace(model, **unset) if unset else model
 
 
 @contextmanager
@@ -90,9 +114,8 @@ def _hints_of(model: Model) -> list[str]:
     """Return the hints that the author of a user's model gave."""
     if not isinstance(model.step, UserStep):
         return []
-    defaults = {one.name: one.default for one in fields(Hints)}
     return [
-        f"`{name}`" for name, usual in defaults.items() if getattr(model.step.model, name) not in (usual, frozenset())
+        f"`{name}`" for name, usual in NO_HINTS.items() if getattr(model.step.model, name) not in (usual, frozenset())
     ]
 
 

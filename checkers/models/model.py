@@ -7,6 +7,7 @@ its `error` is "mismatch": operations that agree in these are considered the sam
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, field
 from functools import wraps
 from typing import Any, Final, NamedTuple
@@ -70,7 +71,7 @@ class Hints:
 
     datatype: str = ""
     """Set by built-in models: which data type the step implements, so that engines can use their own knowledge of it.
-    It is ignored once `step` or `observes` is a user's."""
+    It is ignored once `initial`, `step` or `observes` is a user's."""
 
     single_value: bool = False
     """The state is one value: `read` returns it, `write` sets it, and `cas` replaces it if it equals the old value."""
@@ -134,6 +135,8 @@ class Model(Hints):
     name: str
     initial: State
     step: Step
+    _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
+    """The model as it was first made. `dataclasses.replace` passes it on, along with hints that may no longer fit."""
 
     def __post_init__(self) -> None:
         """Raise ModelError for a malformed field. Names may be given in any collection."""
@@ -153,6 +156,8 @@ class Model(Hints):
             given = getattr(self, field_name)
             if given is not None and not isinstance(given, kind):
                 raise ModelError(f"model {self.name}: `{field_name}` must be a {kind.__name__}, not {given!r}")
+        if self._original is None:
+            object.__setattr__(self, "_original", copy(self))
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - whatever the hint is
         """Return a hint by its old name."""

@@ -51,7 +51,7 @@ def translated(history: History, model: Model) -> History:
     if _may_need_it(operations, model):
         found = _without_refusals(list(operations), model)
         history = _with(history, _without_nulls(found) if "get" in model.operations else found)
-    if model.name == "fenced-lock" and any(map(_hides_token, outlined(history.operations))):
+    if model.datatype == "fenced-lock" and any(map(_hides_token, outlined(history.operations))):
         history = _with(history, [_with_token(one, history) if _hides_token(one) else one for one in history])
     if DRAIN in unknown and "dequeue" in model.operations:
         history = as_dequeues(history, _size(model.initial))
@@ -155,7 +155,7 @@ def _refusals(f: str, replies: Collection[object], writes_booleans: bool, model:
         found.append(None)
     numbers = {reply for reply in replies if type(reply) is int}
     affirmed = TRUE in replies or 1 in numbers
-    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.name != "fenced-lock":  # whose tokens they are
+    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":  # its tokens
         found.append(0)
     return frozenset(found)
 

@@ -44,7 +44,12 @@ def _require_empty(name: str, initial: object) -> None:
 
 
 def has_isolation_levels(model: Model) -> bool:
-    return model.step in (_on_lists, _on_registers)
+    return model.step in (_on_lists, _on_registers) and not model.initial
+
+
+def built_in_name(model: Model) -> str:
+    """Return which of the two models it is, even if a user has given it another name."""
+    return LIST_APPEND if model.step is _on_lists else RW_REGISTER
 
 
 def has_appends(values: Iterable[object]) -> bool:
