@@ -80,7 +80,8 @@ class Reading(msgspec.Struct, frozen=True):
 
     `fields` says which were renamed or ignored. `doubt` is a question to ask before the history is called invalid. If
     lines and times disagree and either may be right, `disorder` says how, and `by_time` returns the other order.
-    With `ties`, the history lacks the order of some processes, whose times are equal.
+    With `ties`, the history lacks the order of some processes, whose times are equal. `about_tokens` is a question to
+    ask before a fenced lock is called valid.
     """
 
     history: History
@@ -91,6 +92,7 @@ class Reading(msgspec.Struct, frozen=True):
     disorder: Disorder = Disorder.NONE
     by_time: Callable[[], TimeOrder] | None = None
     ties: TimeOrder | None = None
+    about_tokens: str = ""
 
 
 def read(path: Path | str, *, limits: FileLimits = DEFAULT, meter: Meter | None = None, **conventions: str) -> History:
@@ -127,7 +129,8 @@ def load(
     with paced_by(meter or Meter(Budget())):
         reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
     ignored.require_values(fields, reading.history)
-    return replace(reading, fields=ignored.note(fields), doubt=ignored.doubt(fields, reading.history))
+    doubt, about_tokens = ignored.doubt(fields, reading.history), ignored.about_tokens(fields, reading.history)
+    return replace(reading, fields=ignored.note(fields), doubt=doubt, about_tokens=about_tokens)
 
 
 def _add_batches(

@@ -51,6 +51,14 @@ OUTCOMES: dict[str, Status] = {
     # Only Jepsen's word promises that nothing happened. To other programs, a timeout is a failure too.
     **dict.fromkeys(("info", "unknown", "timeout", "error", "failed", "failure", "false"), "info"),
 }
+HTTP: dict[str, Status] = {
+    **dict.fromkeys(("200", "201", "204"), "ok"),
+    **dict.fromkeys(("408", "500", "502", "503", "504"), "info"),
+}
+NO_ERROR = r"nil|null|none|ok|success|false|0"
+NOT_FOUND = r".*(key(not?found|doesnotexist)|nosuchkey|nonode).*|(err)?notfound(error|exception)?|redisnil"
+"""Errors that are none, and those by which clients say that a key is missing."""
+HTTP_CODE = r"(http)?status(code)?|(http|response)?code"
 OUTCOME = r"status|outcome|state|ok|success|succeeded|committed"
 ERROR = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
 """Names of fields that may say that an operation did not succeed."""
@@ -79,6 +87,7 @@ class Fields:
         self.seen: set[str] = set()
         self.remarks = self.first_remark = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # lines of whole operations with a status, and without
+        self.first_not_found = 0  # the line of a read whose error was taken for a result of null
         self.are_operations: bool | None = None
         self.raw_values = False
         """Whether JSON lines may leave their values undecoded, for a `TextTable`."""
@@ -172,9 +181,11 @@ class Fields:
         kind, error, result = found.get("type"), found.get("error"), found.get("result")
         if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
             kind = result
+        if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
+            kind, self.first_not_found = "ok", self.first_not_found or line
         if kind is None:
-            kind = "ok" if not error else "fail" if error == "mismatch" else "info"
-        status = OUTCOMES.get(str(_plain(kind)).lower())
+            kind = "ok" if not _is_error(error) else "fail" if error == "mismatch" else "info"
+        status = OUTCOMES.get(str(_plain(kind)).lower()) or HTTP.get(str(kind))
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (nobody knows)"
             raise HistoryError(f"{self.source}:{line}: {self.names['type']} {shown(kind)}; {expected}")
@@ -217,7 +228,18 @@ def _role_in_failure(name: str, value: object) -> str | None:
     """Return the role of a field that seems to say that its operation did not succeed."""
     if is_called(name, OUTCOME) and OUTCOMES.get(str(_plain(value)).lower(), "ok") != "ok":
         return "type"
-    return "error" if value and is_called(name, ERROR) else None
+    if is_called(name, HTTP_CODE) and re.fullmatch("(?!404)[45][0-9][0-9]", str(value)):
+        return "type"
+    return "error" if is_called(name, ERROR) and _is_error(value) else None
+
+
+def _is_error(error: object) -> bool:
+    """Return false also for what programs print if there is no error, such as `<nil>` and `None`."""
+    return bool(error) and error != "-" and not (isinstance(error, str) and is_called(error, NO_ERROR))
+
+
+def _is_not_found(error: object) -> bool:
+    return isinstance(error, str | Word) and is_called(str(error)[:200], NOT_FOUND)
 
 
 def _is_type(kind: object) -> bool:

@@ -4,12 +4,16 @@ from collections.abc import Iterator
 
 from splitbrain.checkers.formats.fields import OUTCOMES, QUERIES, RESULT, Fields, is_called
 from splitbrain.checkers.history import History, HistoryError
+from splitbrain.checkers.history.values import TRUE
 from splitbrain.checkers.history.wording import UPDATES, listed, one_line, shown
+from splitbrain.checkers.models.replies import token_of
 
 HARMLESS = r".*(latency|duration|elapsed|time|node|host|server|id|attempts?|retries|exception|final|debug)(ns|us|ms|s)?"
 TOKEN = r".*(token|fence)"
 SUCCESS = rf"{RESULT}|ok|success|succeeded|swapped|applied|acquired|granted"
-KEY = r"k|register|reg|object|obj|path|.+key|keyname"
+OBJECT = r"key|register|reg|object|obj|variable|var|cell|row|document|doc|resource|counter|queue|topic|stack|lock|mutex"
+KEY = rf"k|path|.+key|({OBJECT})(name|id)?"
+KEY_OF_A_ROW = rf"{KEY}|name|item"  # in a log of events, `name` is mostly that of the logger
 
 
 def note(fields: Fields) -> str:
@@ -53,12 +57,12 @@ def _require_results(fields: Fields, history: History) -> None:
         raise HistoryError(one_line(f"{fields.source}: {f} has a {shown(value)}, never a {shown(result)}; {options}"))
 
 
-def _without_results(history: History, names: frozenset[str]) -> str:
-    """Return one of the names if such operations succeeded, all without a result; else ""."""
+def _without_results(history: History, names: frozenset[str], blank: object = None) -> str:
+    """Return one of the names if such operations succeeded, all without a result or with a `blank` one; else ""."""
     f = ""
     for one in history if any(one.f in names for one in history.columns.examples) else ():
         if one.status == "ok" and one.f in names:
-            if one.result is not None and not (one.echoed and one.f == "acquire"):
+            if one.result not in (None, blank) and not (one.echoed and one.f == "acquire"):
                 return ""
             f = one.f
     return f
@@ -72,13 +76,29 @@ def doubt(fields: Fields, history: History) -> str:
             f"{where}: no {shown(name)}, unlike line {fields.first_stated_ok}, and invalid if that means success; "
             f"write ok, fail or info, or confirm with --field type={name}"
         )
+    if fields.first_not_found and "error" not in fields.given:
+        return one_line(
+            f"{fields.source}:{fields.first_not_found}: invalid if a read that found no key has returned null; confirm "
+            f"with --field error={fields.names.get('error', 'error')}, or record it as info"
+        )
+    key = KEY_OF_A_ROW if fields.are_operations else KEY
     for name, (_, value, _) in fields.ignored.items():
         if "result" not in fields.given and type(value) is bool and is_called(name, SUCCESS):
             return _question(fields, name, "result", "not linearizable if every `ok` took effect")
         if "result" not in fields.given and is_called(name, RESULT) and str(value).lstrip(":").lower() not in OUTCOMES:
             return _question(fields, name, "result", "not linearizable by its values")
-        if "key" not in fields.given and history.columns.keys == [None] and is_called(name, KEY):
+        if "key" not in fields.given and history.columns.keys == [None] and is_called(name, key):
             return _question(fields, name, "key", "not linearizable as one object")
+    return ""
+
+
+def about_tokens(fields: Fields, history: History) -> str:
+    """Return the question to ask before a fenced lock is called valid, or ""."""
+    for name, (_, value, event) in fields.ignored.items() if "result" not in fields.given else ():
+        if (event.f, event.type) == ("acquire", "ok") and token_of(value) is not None and not is_called(name, HARMLESS):
+            is_told = any(one.version is not None for one in history.columns.examples)
+            if not is_told and _without_results(history, frozenset({"acquire"}), TRUE):
+                return _question(fields, name, "result", "no acquire has a fencing token")
     return ""
 
 

@@ -61,6 +61,8 @@ class ModelCheck(Struct, frozen=True):
             raise ModelError(judged.result.question)
         if judged.result.anomaly is not None and self.reading.doubt:
             raise ModelError(self.reading.doubt)
+        if judged.result.verdict is Verdict.VALID and name == "fenced-lock" and self.reading.about_tokens:
+            raise ModelError(self.reading.about_tokens)
         if judged.result.violation is None:
             is_ignored = judged.name not in WITH_VERSIONS and any(
                 one.version is not None for one in history.columns.examples

@@ -20,6 +20,13 @@ MODEL_HINT = "name one with --model"
 SHOWN = 8
 FIRST_TRANSACTIONS = 10_000  # of which one must append
 FIRST = 200  # operations that show where versions begin, and what reads return
+VALUES = {
+    "register": "a read returns a value as it was written, with nothing around it",
+    "multi-register": 'values are such as [["x", 1]], or [["r", "x", 1], ["w", "y", 2]] for a txn',
+    "set": "a read returns a list",
+    "counter": "whole numbers are added and read",
+    "kv": "the key is in the field `key`, and a get returns a value as it was put, or text after an append",
+}
 
 
 def guess(operations: History | Iterable[Operation], *, counted: bool = False) -> str:
@@ -38,14 +45,28 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     known = [(model, fits) for model, (has, fits) in SHAPES.items() if names <= has | _deletes(model, names)]
     listed = _listed(names)
     if not known:
-        raise ModelError(f"no built-in model has all of {listed}; the Python API takes models of your own")
+        raise ModelError(
+            f"no built-in model has all of {listed}; the Python API takes models of your own{_closest(names)}"
+        )
     fitting = [model for model, fits in known if fits(kinds)]
     if len(fitting) == 1:
         every = operations.operations if isinstance(operations, History) else kinds
         return _register(every, shapes, counted) if fitting == ["register"] else fitting[0]
     if fitting:
         raise ModelError(f"the values of {listed} fit several models, {_listed(fitting)}; {MODEL_HINT}")
-    raise ModelError(f"the values of {listed} do not fit {_listed(model for model, _ in known)}; {MODEL_HINT}")
+    expected = "".join(f". In {model}, {VALUES[model]}" for model in sorted(VALUES.keys() & dict(known)))
+    raise ModelError(
+        f"the values of {listed} do not fit {_listed(model for model, _ in known)}; {MODEL_HINT}{expected}"
+    )
+
+
+def _closest(names: set[str]) -> str:
+    """Return the operations of the model that knows most of the names, as a further sentence, or "" if none does."""
+    model = max(SHAPES, key=lambda model: len(names & SHAPES[model][0]))
+    if not names & SHAPES[model][0]:
+        return ""
+    has = SHAPES[model][0] | (_deletes(model, names) & names)
+    return f". If it is a {model} ({_listed(has)}), rename or omit {_listed(names - has)}"
 
 
 def _deletes(model: str, names: set[str]) -> frozenset[str]:

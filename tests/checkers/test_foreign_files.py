@@ -313,6 +313,57 @@ def test_an_ignored_sign_of_failure_is_asked_about(
     expect(_second_write_unseen(name, usual, usual), 1)
 
 
+@pytest.mark.parametrize("name", ["http_status", "statusCode", "code"])
+def test_a_status_of_http_says_what_happened(expect: Expect, name: str) -> None:
+    text = _second_write_unseen(name, "200", "503")
+    expect(text, 254, f"--field type={name}")
+    expect(text, 0, options=f"--field type={name}")
+    expect(_second_write_unseen(name, "200", "204"), 1, options=f"--field type={name}")
+    expect(_second_write_unseen(name, "200", "409"), 254, "409; expected ok, fail", f"--field type={name}")
+
+
+@pytest.mark.parametrize("none", ["<nil>", "None", "-", "OK"])
+def test_an_error_that_says_none_hides_no_operation(expect: Expect, none: str) -> None:
+    expect(_second_write_unseen("err", none, none), 1)
+    expect(_second_write_unseen("err", none, "reset"), 0)
+    expect(line(f="write", value=1, start=1, end=2, error="") + line(f="read", start=3, end=4, error=none), 1)
+
+
+@pytest.mark.parametrize(
+    ("column", "usual", "missing"),
+    [
+        ("error", "", "etcd: key not found"),
+        ("error", "", "NoSuchKey"),
+        ("error", "", "redis: nil"),
+        ("status", 200, 404),
+    ],
+)
+def test_a_key_that_was_not_found_may_have_been_lost(expect: Expect, column: str, usual: str, missing: str) -> None:
+    text = f"f,value,start,end,{column}\nput,a,3,4,{usual}\nget,,{{}},{{}}\n".format
+    expect(text("1,2", missing), 0)
+    expect(text("5,6", missing), 254, "h:3: invalid if a read that found no key has returned null")
+    expect(text("5,6", missing), 1, options="--field error=error")
+    expect(text("5,6", "leader not found" if column == "error" else 503), 0)
+
+
+@pytest.mark.parametrize("name", ["queue", "topic", "queue_name", "name"])
+def test_a_column_that_names_the_object_is_asked_about(expect: Expect, name: str) -> None:
+    text = f"f,{name},value,start,end\nenqueue,a,1,1,2\nenqueue,b,2,3,4\ndequeue,b,2,5,6\n"
+    expect(text, 254, f"--field key={name}")
+    expect(text, 0, options=f"--field key={name}")
+    expect(text, 1, options="--field key=key")
+
+
+@pytest.mark.parametrize("reply", [None, True, "a"])
+def test_a_fenced_lock_is_not_valid_because_its_tokens_were_ignored(expect: Expect, reply: object) -> None:
+    text = op("acquire", "a", reply, epoch=34) + op("acquire", "a", reply, epoch=33)
+    expect(text, 254, "--field result=epoch", "--model fenced-lock")
+    expect(text, 1, options="--model fenced-lock --field result=epoch")
+    expect(text, 0, options="--model fenced-lock --field result=value")
+    expect(op("acquire", "a", 1, epoch=34) + op("acquire", "a", 2, epoch=33), 0)
+    expect(op("acquire", "a", reply, latency_ms=3), 0, options="--model fenced-lock")
+
+
 def test_a_failure_without_an_end_is_not_taken_for_an_unknown_outcome(expect: Expect) -> None:
     text = "process,f,value,status,start,end\n0,write,1,{},1,{}\n1,read,1,ok,3,4\n".format
     expect(text("fail", ""), 254, "h:2: it failed but has no end")

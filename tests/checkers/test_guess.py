@@ -95,7 +95,9 @@ def test_where_several_fit_the_option_is_named(name: str) -> None:
 @pytest.mark.parametrize("name", NONE)
 def test_where_none_fits_the_option_is_named(name: str) -> None:
     refused, steps = NONE[name]
-    with pytest.raises(ModelError, match=rf"do not fit {refused}; name one with --model$"):
+    with pytest.raises(
+        ModelError, match=rf"do not fit {refused}; name one with --model\. In {refused.split(',')[0]}, "
+    ):
         guessed(*steps)
 
 
@@ -103,6 +105,13 @@ def test_where_none_fits_the_option_is_named(name: str) -> None:
 def test_where_no_model_knows_the_operations_they_are_named(names: list[str]) -> None:
     with pytest.raises(ModelError, match=r"no built-in model has all of .*; the Python API takes"):
         guessed(*((name, None, None) for name in names))
+
+
+def test_the_model_that_knows_most_operations_is_offered() -> None:
+    with pytest.raises(ModelError, match=r"If it is a kv \(append, del, get, put\), rename or omit set$"):
+        guessed(*((name, None, None) for name in ("set", "get", "del")))
+    with pytest.raises(ModelError, match=r"models of your own$"):
+        guessed(("sell", None, None))
 
 
 def test_a_long_history_is_not_looked_at_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +160,7 @@ def test_a_model_that_cannot_be_guessed_is_one_line_and_no_verdict(tmp_path: Pat
         path.write_text(text)
         ended = run(path)
         assert (ended.exit_code, ended.stdout) == (254, "")
-        assert ended.stderr.endswith(("; name one with --model\n", "; the Python API takes models of your own\n"))
+        assert "; name one with --model" in ended.stderr or "; the Python API takes models of your own" in ended.stderr
         assert ended.stderr.count("\n") == 1
     (row, _) = json.loads(run(path, path, "--json").stdout)["files"]
     assert (row["model"], row["guessed"], row["verdict"]) == (None, False, "error")
