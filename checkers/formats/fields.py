@@ -230,7 +230,8 @@ def _role_in_failure(name: str, value: object) -> str | None:
         return "type"
     if is_called(name, HTTP_CODE) and re.fullmatch("(?!404)[45][0-9][0-9]", str(value)):
         return "type"
-    return "error" if is_called(name, ERROR) and _is_error(value) else None
+    is_timeout = value is True and is_called(name, "timeout")  # a number would be its limit
+    return "error" if is_timeout or (is_called(name, ERROR) and _is_error(value)) else None
 
 
 def _is_error(error: object) -> bool:

@@ -4,7 +4,7 @@ A file leaves some of this open. Where the verdict depends on it, the user is as
 """
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from splitbrain.checkers.linearizable import anything_completed, check, check_ve
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.beginnings import MAY_BE_UNKNOWN, beginnings
 from splitbrain.checkers.models.multi_register import steps
-from splitbrain.checkers.models.replies import translated
+from splitbrain.checkers.models.replies import refusals_in, translated
 from splitbrain.checkers.result import Result, Verdict, Violation
 
 AUTO = "auto"
@@ -68,7 +68,8 @@ class ModelCheck(Struct, frozen=True):
                 one.version is not None for one in history.columns.examples
             )
             return replace(judged, hint=f"model {judged.name} ignores the versions in replies" if is_ignored else "")
-        if doubt := self.reading.doubt or self._about_argument(judged.result.violation.blocked, name):
+        blocked, window = judged.result.violation.blocked, judged.result.violation.window
+        if doubt := self.reading.doubt or self._about_argument(blocked, name) or self._about_reply(window, judged.name):
             raise ModelError(doubt)
         if name == "queue" and self.model == AUTO:
             return self._in_any_order(judged)
@@ -167,6 +168,15 @@ class ModelCheck(Struct, frozen=True):
             return ""
         problem = f"{read.f} has the argument {shown(read.value)}, which model {name} ignores"
         return f"{self.reading.history.where(read)}: {problem}; record a key as `key`, or confirm with --model {name}"
+
+    def _about_reply(self, window: Iterable[Operation], name: str) -> str:
+        """Return a question if an update seems to have been refused, which the guessed model has not understood."""
+        history = self.reading.history
+        one = next(filter(refusals_in(history), window), None) if self.model == AUTO else None
+        if one is None:
+            return ""
+        problem = f"{one.f} returned {shown(one.result)}, and invalid if that means success"
+        return f"{history.where(one)}: {problem}; record it as fail or info, or confirm with --model {name}"
 
     def _hints(self, violation: Violation, name: str) -> Iterator[str]:
         """Yield the options that may change an invalid verdict."""

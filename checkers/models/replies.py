@@ -5,8 +5,8 @@ replies as they were recorded.
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import cache, partial
 from operator import attrgetter
 from typing import Final
 
@@ -32,6 +32,7 @@ ANSWERED: Final = UPDATES | CONDITIONAL | {"transfer"}
 MISSING_TEXT: Final = ""
 DELETES: Final = frozenset({"delete", "del", "remove"})
 TOKEN, LIKE_A_TOKEN = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
+REFUSAL = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
 
 
 def translated(history: History, model: Model) -> History:
@@ -158,6 +159,26 @@ def _refusals(f: str, replies: Collection[object], writes_booleans: bool, model:
     if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":  # its tokens
         found.append(0)
     return frozenset(found)
+
+
+def refusals_in(history: History) -> Callable[[Operation], bool]:
+    """Return a function that says whether an update that counts as a success may have answered that it did nothing."""
+
+    @cache
+    def says_ok(f: str) -> bool:
+        return any(one.f == f and one.result == "OK" for one in history)
+
+    def may_be_refusal(one: Operation) -> bool:
+        said = one.result
+        if one.status != "ok" or one.f not in ANSWERED or one.echoed or type(said) is Boolean:
+            return False
+        if said is None:  # as Redis refuses
+            return one.f in CONDITIONAL and says_ok(one.f)
+        parts = said.values() if isinstance(said, Mapping) else said if isinstance(said, tuple) else (said,)
+        arguments = one.value if isinstance(one.value, tuple) else (one.value,)
+        return any(part not in arguments and re.fullmatch(REFUSAL, str(part)) for part in parts)
+
+    return may_be_refusal
 
 
 def _has_boolean(value: object) -> bool:

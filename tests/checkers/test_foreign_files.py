@@ -301,7 +301,12 @@ def _second_write_unseen(column: str, usual: str, second: str) -> str:
 
 @pytest.mark.parametrize(
     ("role", "name", "usual", "second"),
-    [("type", "state", "ok", "timeout"), ("type", "committed", "true", "false"), ("error", "exception", "", "Reset")],
+    [
+        ("type", "state", "ok", "timeout"),
+        ("type", "committed", "true", "false"),
+        ("error", "exception", "", "Reset"),
+        ("error", "timeout", "false", "true"),
+    ],
 )
 def test_an_ignored_sign_of_failure_is_asked_about(
     expect: Expect, role: str, name: str, usual: str, second: str
@@ -362,6 +367,22 @@ def test_a_fenced_lock_is_not_valid_because_its_tokens_were_ignored(expect: Expe
     expect(text, 0, options="--model fenced-lock --field result=value")
     expect(op("acquire", "a", 1, epoch=34) + op("acquire", "a", 2, epoch=33), 0)
     expect(op("acquire", "a", reply, latency_ms=3), 0, options="--model fenced-lock")
+
+
+@pytest.mark.parametrize(
+    ("yes", "no"),
+    [("done", "conflict"), ("OK", None), ([True, 2], [False, 2]), ({"succeeded": True}, {"succeeded": False})],
+)
+def test_a_reply_that_may_be_a_refusal_is_asked_about(expect: Expect, yes: object, no: object) -> None:
+    before = op("write", 1) + op("cas", [1, 2], yes)
+    expect(before + op("cas", [5, 6], no), 254, "invalid if that means success")
+    expect(before + op("cas", [5, 6], no), 1, options="--model cas-register")
+    expect(before + op("cas", [5, 6], yes), 1)
+
+
+def test_a_value_that_sounds_like_a_refusal_is_none(expect: Expect) -> None:
+    expect(op("write", "busy", "busy") + op("cas", ["no", "failed"], "failed"), 1)
+    expect(op("acquire", "a", "granted") + op("acquire", "b", "busy"), 254, 'acquire returned "busy"')
 
 
 def test_a_failure_without_an_end_is_not_taken_for_an_unknown_outcome(expect: Expect) -> None:
