@@ -60,9 +60,8 @@ class Ambush:
         random, last_ns, name = self._random, self._run.last_begin_ns, fault.fault.name
         wanted, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
         await self._sleep(interval_s / 4)
-        sequel = None
         while self._after_ns(_RETRY_S) < last_ns:
-            trigger = await self._lookout.next(wanted, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns), sequel)
+            trigger = await self._lookout.next(wanted, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns))
             if trigger is None and is_alone and wanted == ANY:
                 trigger = await self._lookout.next(COMMON, last_ns)
                 self._lookout.follow(wanted)  # what this strike brings about
@@ -72,12 +71,11 @@ class Ambush:
             asked = {**draw(fault, random), "record": trigger.kind}
             if (favoured := [kind for kind in moment.favoured if kind in fault.kinds]) and random.random() < _FAVOUR:
                 asked["kind"] = random.choice(favoured)
-            if trigger.kind == sequel:
-                asked["kind"] = "power"
-            # A killed node finds its unsynced writes in the page cache, and may take them for durable.
-            sequel = "boot" if asked["kind"] == "kill" and "power" in fault.kinds else None
+            if trigger.sequel is not None and trigger.sequel in fault.kinds:
+                asked["kind"] = trigger.sequel
             if isinstance((await self._nemesis.start(name, asked, trigger=trigger)).value, Skipped):
                 continue
+            self._lookout.remember(trigger.node, str(asked["kind"]))
             longest_s = 0 if asked["kind"] == "replay" else moment.longest_s
             await self._stop_after(name, _LEAST_S.get(str(asked["kind"]), 1e-3) + random.random() ** 3 * longest_s)
             self._lookout.ignore(trigger.kind, self._after_ns(random.random() * moment.rest_intervals * interval_s))

@@ -35,6 +35,13 @@ class Moment(msgspec.Struct, frozen=True):
     longest_s: float
 
 
+class Sequel(msgspec.Struct, frozen=True):
+    """The strike that surely follows a node's next record of that kind."""
+
+    record: str
+    strike: str
+
+
 _ELECTION_S = 2.0
 """Enough for others to elect a leader. Most crashes are far shorter, so that the node is back in the same election."""
 
@@ -52,6 +59,14 @@ RARE: Final[Mapping[str, Moment]] = {
     "boot": Moment(0.3, ("power", "replay"), 0.1, _REBOOT_S),
 }
 """The kinds of records that `ANY` means."""
+
+SEQUELS: Final[Mapping[str, Sequel]] = {
+    # A killed node finds its unsynced writes in the page cache, and may take them for durable.
+    "kill": Sequel("boot", "power"),
+    # Compaction may delete the entries that were replaced, and leave a log that begins with their replacement.
+    "truncate": Sequel("snapshot_save", "kill"),
+}
+"""By the strike or the record that they follow."""
 
 COMMON: Final = "commit"
 """A record that comes even if nothing disturbs the cluster."""

@@ -6,7 +6,7 @@ from collections import deque
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
-from splitbrain.harness.nemesis.events import ANY, RARE
+from splitbrain.harness.nemesis.events import ANY, RARE, SEQUELS
 from splitbrain.harness.nemesis.targets import Trigger
 
 _SPREAD_S = 0.002
@@ -28,12 +28,13 @@ class Lookout:
         self._news: Future[None] | None = None
         self._followed: set[str] = set()
         self._ignored_until_ns: dict[str, int] = {}
+        self._sequels: dict[tuple[Node, str], str] = {}
         self._is_closed = False
 
-    async def next(self, wanted: str, until_ns: int, surely: str | None = None) -> Trigger | None:
+    async def next(self, wanted: str, until_ns: int) -> Trigger | None:
         """Return a record that was written just now; None if none is before the deadline.
 
-        Of those that are wanted, only some are taken, unless they are of the kind `surely`.
+        Of those that are wanted, only some are taken, unless a sequel waits for them.
         """
         environment, chances = self._environment, _chances(wanted)
         self.follow(wanted)
@@ -49,10 +50,11 @@ class Lookout:
             if kind not in chances or environment.now_ns() - time_ns > stale_ns:
                 continue
             is_ignored = time_ns < self._ignored_until_ns.get(kind, 0)
-            if kind == surely or (not is_ignored and self._random.random() < chances[kind]):
+            sequel = self._sequels.pop((node, kind), None)
+            if sequel or (not is_ignored and self._random.random() < chances[kind]):
                 # Never at the very instant of the record: a schedule could not say which of the two comes first.
                 await environment.sleep(max(1e-6, self._random.random() ** 4 * _SPREAD_S))
-                return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6)
+                return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6, sequel)
         return None
 
     def follow(self, wanted: str) -> None:
@@ -65,6 +67,11 @@ class Lookout:
     def ignore(self, kind: str, until_ns: int) -> None:
         self._ignored_until_ns[kind] = until_ns
 
+    def remember(self, node: Node, happened: str) -> None:
+        """Wait for the sequel of a record or a strike at this node, if it has one."""
+        if sequel := SEQUELS.get(happened):
+            self._sequels[node, sequel.record] = sequel.strike
+
     def close(self) -> None:
         self._is_closed = True
         if self._followed:
@@ -72,6 +79,7 @@ class Lookout:
 
     def _note(self, node: Node, kind: str, time_ns: int) -> None:
         self._seen.append((node, kind, time_ns))
+        self.remember(node, kind)
         self._wake()
 
     def _wake(self) -> None:

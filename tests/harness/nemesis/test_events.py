@@ -52,6 +52,17 @@ def test_a_killed_node_loses_power_as_soon_as_it_has_started_again():
     assert set(sequels) == {("power", "boot")}
 
 
+def test_a_node_that_has_truncated_its_log_is_killed_after_its_next_snapshot(monkeypatch):
+    for record, moment in RARE.items():
+        monkeypatch.setitem(RARE, record, replace(moment, chance=0))
+    options = {**SMALL, "time_limit": 20, "rate": 100, "tuning": "snapshot-entries=20"}
+    run = simulate(seed=1, **options, nemesis="events,partition:leader")
+    struck = {
+        (window.resolved["kind"], window.resolved["record"]) for window in run.schedule if window.fault == "events"
+    }
+    assert struck == {("kill", "snapshot_save"), ("power", "boot")}
+
+
 def test_the_power_fails_at_every_step_of_a_sync():
     run = simulate(seed=1, **{**SMALL, "time_limit": 40, "interval": 0.2}, nemesis="events:sync:vote,transfer")
     steps = [window.resolved["step"] for window in run.schedule if window.fault == "events"]
