@@ -68,5 +68,6 @@ def test_random_settings_are_those_of_the_seed_and_every_kind_is_drawn():
         "apply_per_tick",
         "max_sessions",
     }
-    assert {} in drawn
+    assert all("snapshot_entries" in settings for settings in drawn)
+    assert drawn[3] == {"snapshot_entries": 100, "segment_bytes": 50_000, "chunk_bytes": 100}, "as for stored runs"
     assert simulate(seed=1, tuning="random", nemesis="none", time_limit=1).verdict is Verdict.VALID

@@ -32,6 +32,10 @@ _DRAWN: Final[Mapping[str, tuple[int, ...]]] = {
 }
 """What may be drawn. `reads` is left alone, because some of its values are allowed to return stale data."""
 
+_SHORT_LOGS: Final = (3, 10, 30)
+"""The `snapshot_entries` if none were drawn. Snapshots race with entries in flight only if the log is about as short as
+those are many."""
+
 _SPARE_SESSIONS: Final = (-1, 0, 5)
 """How many more sessions there are than clients that write, which are about half of them. With far fewer, each client
 would evict the next, and hardly any update would succeed."""
@@ -64,8 +68,12 @@ def parse_tuning(text: str | None) -> Settings:
 
 
 def draw_tuning(random: Random, clients: int) -> Settings:
-    """Return random settings for a run with so many clients."""
+    """Return random settings for a run with so many clients.
+
+    A stored run has only its seed, so new draws belong at the end.
+    """
     drawn: Settings = {name: random.choice(values) for name, values in _DRAWN.items() if random.random() < 0.5}
     if random.random() < 0.5:
         drawn["max_sessions"] = max(1, clients // 2 + random.choice(_SPARE_SESSIONS))
+    drawn.setdefault("snapshot_entries", random.choice(_SHORT_LOGS))
     return drawn
