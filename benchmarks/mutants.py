@@ -51,6 +51,7 @@ DEAD_LEADER = "kill:leader:lasting"
 LEARNERS: Given = {"nodes": 3, "rate": 40}
 SHORT: Given = {"nodes": 3, "time_limit": 5}
 LAGGARDS = "snapshot-entries=20,segment-bytes=2000,chunk-bytes=400"
+RACES = "snapshot-entries=3,segment-bytes=16000000"
 
 SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("R3 R4 R5 R6 C1 C2 C3 C4 Q1", {"nemesis": "partition:leader"}),
@@ -99,7 +100,14 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("B14", {"nemesis": "events:sync:commit"}),
     ("B18", {"nemesis": "membership:remove:leader,events:cut:config:interval=0.2", "nodes": 2, "rate": 20}),
     ("B20", {"nemesis": "partition:one,events:sync:snapshot_install", "tuning": "snapshot-entries=20"}),
+    ("N1", {"nemesis": "partition:leader,events:replay:become_leader", "rate": 20}),
+    ("N2", {"nemesis": "partition:one", "tuning": "snapshot-entries=20"}),
+    ("N3 N4", {"nemesis": "events:replay:commit", "rate": 40}),
     ("N5", {"nemesis": "kill:all,events:replay:commit", "tuning": "max-sessions=4", "rate": 40}),
+    ("N6", {"nemesis": "events,disk:slow:all", "tuning": "snapshot-entries=2", "interval": 0.5}),
+    ("N7", {"nemesis": "partition:one,events:sync:snapshot_install,restart", "tuning": "snapshot-entries=20"}),
+    ("N8", {"nemesis": "partition:leader,events", "tuning": "snapshot-entries=5,segment-bytes=1000"}),
+    ("N9 N10", {"nemesis": "packets:delay=20ms:all,slow:duty:minority,restart", "tuning": RACES, "rate": 200}),
 )
 """The options that show each bug, where they differ from `DEFAULTS`. A, B and N are the files in `patches/`."""
 
@@ -257,7 +265,7 @@ def scoreboard(hunts: Sequence[Hunt], sound: int, jobs: int) -> dict[str, Any]:
 def hunts_of(chosen: argparse.Namespace) -> list[Hunt]:
     """Return the searches that the command line asks for. Raises `UsageError`."""
     if missing := [patch for patch in chosen.patch if not os.path.isfile(patch)]:
-        raise UsageError(f"--patch {missing[0]}: no such file")
+        raise UsageError(f"--patch {missing[0]}: no such file; name each file, as in DIR/*.patch")
     if min(chosen.seeds, chosen.jobs) < 1:
         raise UsageError("--seeds, --jobs: must be 1 or more")
     bugs = [(mutant, None) for mutant in chosen.mutant or (() if chosen.patch else MUTANTS)]

@@ -41,9 +41,11 @@ def test_every_mutant_is_still_found(family):
 
 
 @pytest.mark.slow
-def test_every_patch_still_applies_and_is_found():
-    found = scoreboard("--patch", *PATCHES, "--seeds", 30, "--sound", 0)
-    assert [row["mutant"] for row in found["mutants"] if row["checks"]] == [patch.stem for patch in PATCHES]
+@pytest.mark.parametrize("patch", PATCHES, ids=lambda patch: patch.stem)
+def test_every_patch_still_applies_and_is_found(patch):
+    (found,) = scoreboard("--patch", patch, "--seeds", 30, "--sound", 0)["mutants"]
+    assert found["checks"]
+    assert "--nemesis all" not in found["command"], "give it options in SCENARIOS: without, it takes minutes"
 
 
 @pytest.mark.slow
