@@ -45,6 +45,11 @@ OF_OPERATIONS = {
 }
 """Other names of our fields, in lower case and without punctuation."""
 
+_CLOCK = r"(wall(clock)?|mono(tonic)?|unix|utc)(time(stamp)?|ts)?|(event|log|real|epoch)(time(stamp)?|ts)|date(time)?"
+_UNIT = "|".join(UNITS)
+LIKE_A_TIME = rf"({_CLOCK}|(logged|recorded)at|when|now)({_UNIT})?|(epoch|clock|t|ts|time)({_UNIT})"
+"""Names of the time of an event that count only if it has none of the usual ones."""
+
 OUTCOMES: dict[str, Status] = {
     **dict.fromkeys(("ok", "success", "true"), "ok"),
     **dict.fromkeys(("fail", "mismatch"), "fail"),
@@ -133,6 +138,9 @@ class Fields:
         if not are_operations:
             self.names, self.seen = dict(self.given), set()
             self._learn(record, OF_EVENTS)
+        if not are_operations and "time" not in self.names:
+            self.seen = set()
+            self._learn(record, {"time": LIKE_A_TIME})
         process, f = (_plain(record.get(self.names.get(role, role))) for role in ("process", "f"))
         if f is not None and process != NEMESIS and (are_operations or process is not None):
             self.are_operations = are_operations

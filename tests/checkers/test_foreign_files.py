@@ -125,6 +125,19 @@ def test_joined_logs_are_ordered_by_time(expect: Expect) -> None:
     expect(op("write", 1), 254, "h:1: no time", "--order time")
 
 
+@pytest.mark.parametrize("name", ["wall_clock", "monotonic_ns", "unixMillis", "logged_at", "epoch_ms", "event_time"])
+def test_joined_logs_are_ordered_by_a_time_of_another_name(expect: Expect, name: str) -> None:
+    joined = op("read", process=1, at=(4, 5)) + op("write", 1, at=(0, 1))
+    expect(joined.replace('"time"', f'"{name}"'), 1, f'read "{name}" as time')
+    expect(joined.replace('"time"', f'"{name}": 0, "ts"'), 1, 'read "ts" as time')
+
+
+@pytest.mark.parametrize("name", ["epoch", "clock", "lamport_time", "elapsed_ms"])
+def test_other_numbers_are_not_taken_for_times(expect: Expect, name: str) -> None:
+    lines = op("read", process=1, at=(4, 5)) + op("write", 1, at=(0, 1))
+    expect(lines.replace('"time"', f'"{name}"'), 0, f'ignored "{name}"')
+
+
 def test_lines_and_times_that_lead_to_different_verdicts_are_asked_about(expect: Expect) -> None:
     write = op("write", 1, at=(0, 5))
     expect(write + op("read", process=1, at=(1, 6)), 254, "invalid in the order of lines, but valid")
