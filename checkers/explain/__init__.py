@@ -35,6 +35,7 @@ from splitbrain.checkers.history.wording import one_line, shown_key
 from splitbrain.checkers.loops.register_kernel import NEVER_WRITTEN
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.guard import BuiltInStep
+from splitbrain.checkers.models.hints import PUTS
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.queues import QUEUES, merging_untaken
 from splitbrain.checkers.result import Violation
@@ -110,7 +111,7 @@ def as_named(
         return None
     blocked = history.operations[decision.blocked]
     core = [history.operations[place] for place in paced(sorted(decision.core))]
-    if decision.engine == RULES and isinstance(model.step, BuiltInStep):
+    if decision.engine in (RULES, PUT_AND_TAKE) and isinstance(model.step, BuiltInStep):
         core = list(as_of(core, blocked.return_rank))
     allowance = _allowance(core, model, meter)
     window, why = _shortened(FailingWindow(core, decision.judge or model), decision.sentence, model, allowance)
@@ -194,7 +195,12 @@ def _by_sweep(history: History, decision: Decision, refuted: Refuter) -> Found |
         decision = refuted.decided(history)
     if decision.engine != PUT_AND_TAKE or not decision.core:
         return None
-    core = History([history.operations[place] for place in decision.core], history.source)
+    # The sweep is blind to the order of values that are put more than once, which may have been wrong before.
+    puts = [one.value for one in history if one.f in PUTS] if len(history) <= PREFIX_SEARCHED else []
+    if len(set(puts)) < len(puts) and not _nothing_before(history, decision.blocked, decision, refuted):
+        return None
+    then = history.operations[decision.blocked].return_rank  # a put may still be open when it is taken too often
+    core = History(as_of([history.operations[place] for place in decision.core], then), history.source)
     window = FailingWindow(core.operations, refuted.model)
     if len(core) <= FEW:
         smaller = reduced(core, _blocked(window), refuted)

@@ -67,6 +67,19 @@ def test_a_thousand_operations_need_no_search(name, unfinished):
     assert len(result.violation.window) <= 10
 
 
+@pytest.mark.parametrize(("name", "put", "take"), [("queue", "enqueue", "dequeue"), ("stack", "push", "pop")])
+@pytest.mark.parametrize("budget", [Budget(), Budget(steps=10)])
+def test_the_second_take_is_blamed_even_if_the_put_returns_after_it(name, put, take, budget):
+    violation = check(timed((put, 1, 0, 9), (take, 1, 1, 2), (take, 1, 3, 4)), name, budget=budget).violation
+    assert violation.blocked.process == 2
+    assert "had been taken by process 1: delivered twice" in violation.sentence
+
+
+def test_the_first_violation_is_named_even_if_it_is_among_repeated_values():
+    puts = ("enqueue", 2), ("enqueue", 2), ("enqueue", 1)
+    assert check(in_turn(*puts, ("dequeue", 1), ("dequeue", 3)), "queue").violation.blocked.result == 1
+
+
 def test_an_unfinished_pop_is_saved_for_the_pop_that_cannot_wait(loops):
     operations = timed(
         ("push", 1, 0, 1), ("push", 2, 2, 3), ("pop", None, 4, None), ("pop", 1, 5, 20),
