@@ -69,7 +69,7 @@ class Nats(System):
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return which leader the node knows for the bucket, and how much of the bucket it has."""
         with _OPENER.open(f"http://{node.address}:{_monitor(node)}/jsz?streams=true", timeout=_TIMEOUT_S) as answer:
-            accounts = json.decode(answer.read(), type=_JetStream).account_details
+            accounts = _JETSTREAM.decode(answer.read()).account_details
         for stream in (stream for account in accounts for stream in account.stream_detail):
             leader = stream.cluster.leader if len(nodes) > 1 else node.name
             return NodeStatus(leader == node.name, leader=leader or None, last=stream.state.last_seq)
@@ -192,3 +192,7 @@ class _Account(Struct):
 
 class _JetStream(Struct):
     account_details: list[_Account] = []
+
+
+_JETSTREAM = json.Decoder(_JetStream)
+"""Made before there are threads: msgspec can crash the process if several are the first to decode a type."""
