@@ -32,12 +32,21 @@ PAGE = "report.html"
 INTERRUPTED = "interrupted"
 """The name of an empty file that a run leaves if a signal ended it; one that was killed leaves none."""
 
+CHECK_STATE = "check.state"
+"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_state`."""
+
+NODE_FILES = "node-files.json"
+"""The list of the files that real nodes left in their directories; see `run.node_files`."""
+
+TEMPORARY = ".new"
+"""The suffix of a file's name while it is being written."""
+
 SUMMARY = "summary.json"
 """The result of a campaign, in its directory."""
 
 LINKS = frozenset({"latest", "current"})
 """Names of links to runs; in a store that was copied they may be directories."""
-_BEFORE_A_RUN = frozenset({"job.json", "output.txt"})
+_BEFORE_A_RUN = frozenset({"job.json", "output.txt", CHECK_STATE})
 """What a campaign writes to a run's directory before the run starts."""
 
 STAMP = r"\d{8}T\d{6}\.\d{3}Z"
@@ -110,7 +119,7 @@ def save(path: Path, content: object) -> None:
 
 def replace_file(path: Path, content: bytes) -> None:
     """Write a file atomically, replacing whatever has that name; a link is replaced, not followed."""
-    temporary = path.with_name(path.name + ".new")
+    temporary = path.with_name(path.name + TEMPORARY)
     temporary.unlink(missing_ok=True)
     try:
         with temporary.open("xb") as file:
@@ -119,6 +128,20 @@ def replace_file(path: Path, content: bytes) -> None:
     except OSError:  # of a full disk, say
         temporary.unlink(missing_ok=True)
         raise
+
+
+def sync(*paths: Path) -> None:
+    """Flush files and directories to disk, so that they survive a power cut. A new name needs its directory flushed.
+
+    Errors are ignored: not every file system supports this, and readers detect a record that is missing or empty.
+    """
+    for path in paths:
+        with suppress(OSError):
+            descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
 
 
 def count_in(path: Path, wanted: bytes) -> int:

@@ -2,6 +2,7 @@
 
     STORE/<campaign>/campaign.json      the definition: plan, cells, seeds, shard; written once
     STORE/<campaign>/<job>/job.json     the run was started; written before it starts
+    STORE/<campaign>/<job>/check.state  whether it has found a violation, in case it cannot save its results
     STORE/<campaign>/<job>/row.json     the run has ended, and how; written last
     STORE/<campaign>/<job>.2/           the second attempt, after the first was interrupted
     STORE/<campaign>/summary.json       what the campaign printed at its end
@@ -36,7 +37,8 @@ from splitbrain.harness.catalogue.cells import Cell, Job
 from splitbrain.harness.catalogue.run_files import Assignment, NameOrNone, Seed
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
-from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp
+from splitbrain.harness.run import check_state
+from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted import BadRecord, Integer, Moment
 from splitbrain.harness.version import VERSION
@@ -45,6 +47,8 @@ from splitbrain.harness.workloads import WORKLOADS
 SCHEMA = 1
 
 CAMPAIGN = "campaign.json"
+PRUNED = "campaign.json.pruned"
+"""Takes the place of the definition once a campaign is being pruned, and stays as long as files of others do."""
 JOB = r"-?\d{3,}--?\d+(?:\.\d+)?"
 """The name of the directory of a run."""
 _RUN_FILES = ("job.json", "row.json", DEFINITION, RESULTS)
@@ -191,9 +195,11 @@ class CampaignDirectory:
             clear(draft)
             draft.mkdir()
             save(draft / "job.json", assignment)
+            check_state.reserve(draft)
             draft.rename(path)
         except OSError as error:
             raise EnvironmentFailure(f"{path} cannot be created: {error.strerror}") from error
+        sync(path / "job.json", path, self.path)
         return path, assignment
 
     def runs(self) -> Iterator[Path]:
@@ -217,6 +223,7 @@ def create_directory(store: Path, name: str, definition: Definition, now: dateti
     except EnvironmentFailure as failure:
         shutil.rmtree(path, ignore_errors=True)
         raise UsageError(f"--store {store}: {failure}; make room, or name another directory") from failure
+    sync(path / CAMPAIGN, path, path.parent)
     return CampaignDirectory(store.resolve(), path)
 
 

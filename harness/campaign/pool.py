@@ -22,6 +22,7 @@ from splitbrain.harness.catalogue.row import RESULTS_LOST, Row
 from splitbrain.harness.catalogue.row_builder import ProcessExit, row_of_exit
 from splitbrain.harness.catalogue.run_files import Assignment
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
+from splitbrain.harness.run import check_state
 from splitbrain.harness.store import HISTORY, RESULTS
 
 OUTPUT = "output.txt"
@@ -82,6 +83,7 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
     """Make the run, wait for it, and return its row, which is also saved in its directory."""
     words = [*task.assignment.cell.words(), "--seed", str(task.assignment.seed)]
     try:
+        check_state.reserve(task.run)  # on a remote worker, the directory does not have it yet
         end = run_process(words, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
         end = ProcessExit("crash", 0.0, str(error))
@@ -110,7 +112,7 @@ def run_process(
     # them it has not, whatever the exit code: Python itself exits with 1 if it cannot start.
     if (run / RESULTS).exists():
         return ProcessExit("ended", seconds, last_line)
-    if code == exit_codes.INVALID and (run / HISTORY).exists():  # it did start; a full disk leaves no other sign
+    if code == exit_codes.INVALID and (run / HISTORY).exists():  # it did start; a read-only disk leaves no other sign
         return ProcessExit("crash", seconds, f"{RESULTS_LOST}; is the disk full?")
     if children.stopping:
         return ProcessExit("interrupted", seconds, last_line)

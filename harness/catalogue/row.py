@@ -46,7 +46,11 @@ COUNTED = (Outcome.VALID, Outcome.INVALID, Outcome.UNKNOWN, Outcome.INCONCLUSIVE
 CRASHES = ("crash", "out of time", "out of memory", "refused")
 """The values of `Row.ended` whose outcome is a crash."""
 
-RESULTS_LOST, RESULTS_UNREADABLE = "it exited as invalid, but left no results", "its results cannot be read"
+RESULTS_LOST = "it exited as invalid, but left no results"
+RESULTS_UNREADABLE = "its results cannot be read"
+ROW_LOST = "it is invalid, but its row was not saved"
+KILLED_IN_CHECK = "it was killed while its history was being checked"
+_MAY_HIDE_FAILURE = (RESULTS_LOST, RESULTS_UNREADABLE, ROW_LOST, KILLED_IN_CHECK)
 """What the reason of a crash says if the run may have found a violation."""
 
 SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
@@ -94,7 +98,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def may_hide_failure(self) -> bool:
-        return self.verdict is Outcome.CRASH and (RESULTS_LOST in self.reason or RESULTS_UNREADABLE in self.reason)
+        return self.verdict is Outcome.CRASH and any(text in self.reason for text in _MAY_HIDE_FAILURE)
 
     @property
     def cell_and_seed(self) -> tuple[Cell, int | None]:

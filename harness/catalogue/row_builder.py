@@ -6,6 +6,7 @@ results, and any other difference is a problem: such a row proves nothing.
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import Any
@@ -14,9 +15,21 @@ import msgspec
 
 from splitbrain.harness.catalogue.cells import Cell, cell_of_command
 from splitbrain.harness.catalogue.facts import Facts, SavedResults, load_results, read_facts, read_results, read_test
-from splitbrain.harness.catalogue.row import COUNTED, CRASHES, RESULTS_UNREADABLE, Outcome, Row
+from splitbrain.harness.catalogue.row import (
+    COUNTED,
+    CRASHES,
+    KILLED_IN_CHECK,
+    RESULTS_LOST,
+    RESULTS_UNREADABLE,
+    ROW_LOST,
+    Outcome,
+    Row,
+)
 from splitbrain.harness.catalogue.run_files import Assignment, load_assignment, load_row
-from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.run import check_state
+from splitbrain.harness.run.check_state import CheckState
+from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
 from splitbrain.harness.untrusted import Absent, BadRecord
 
 
@@ -56,30 +69,62 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def row_of_exit(store: Path, run: Path, assignment: Assignment, end: ProcessExit) -> Row:
-    """Return the row of a run whose process has just ended. Saving it in the run's directory makes it final."""
+    """Return the row of a run whose process has just ended. Saving it in the run's directory makes it final.
+
+    A run without results that may have found a violation is a crash however it ended, so it is never repeated.
+    """
     facts = read_facts(run) if end.ended == "ended" else None
     if facts is not None:
         row = _row_of_facts(store, run, assignment, facts, end.seconds)
     elif end.ended == "ended":
         row = _row(store, run, assignment, Outcome.CRASH, "crash", RESULTS_UNREADABLE, end.seconds)
+    elif (reason := _possible_violation(run)) is not None:
+        ended = end.ended if end.ended in CRASHES else "crash"
+        row = _row(store, run, assignment, Outcome.CRASH, ended, reason, end.seconds)
     else:
         outcome = Outcome.INTERRUPTED if end.ended == "interrupted" else Outcome.CRASH
         row = _row(store, run, assignment, outcome, end.ended, f"{end.ended}: {end.last_line}", end.seconds)
-    save(run / "row.json", row)
+    _save_row(run, row)
     return row
 
 
 def row_of_killed(store: Path, run: Path, assignment: Assignment) -> Row:
     """Return and save the row of a run that was under way when its campaign was killed.
 
-    It counts if it has results, and is marked as interrupted otherwise.
+    It counts if it has results, or if it may have found a violation. Otherwise it is marked as interrupted.
     """
     facts = read_facts(run)
     if facts is None:
         return row_of_exit(store, run, assignment, ProcessExit("interrupted", 0.0, "its campaign was killed"))
     row = _row_of_facts(store, run, assignment, facts, _modified(run / RESULTS) - assignment.began)
-    save(run / "row.json", row)
+    _save_row(run, row)
     return row
+
+
+def _possible_violation(run: Path) -> str | None:
+    """Return why a run without readable results may have found a violation; None if it cannot have."""
+    state = check_state.read(run)
+    if state is CheckState.VIOLATION:
+        return f"{RESULTS_LOST}; is the disk full?"
+    if os.path.lexists(run / RESULTS):
+        return RESULTS_UNREADABLE
+    if state is CheckState.CHECKING:
+        return f"{KILLED_IN_CHECK}; if that has no violation, delete the run and resume the campaign"
+    return None
+
+
+def _save_row(run: Path, row: Row) -> None:
+    """Save the row durably. Raises `EnvironmentFailure`, whose message is all that a remote worker can return."""
+    try:
+        save(run / "row.json", row)
+    except EnvironmentFailure as failure:
+        if row.verdict is Outcome.INVALID:
+            raise EnvironmentFailure(f"{row.run}: {ROW_LOST}: {failure}") from failure
+        if row.may_hide_failure:
+            raise EnvironmentFailure(f"{row.run}: {row.reason} ({failure})") from failure
+        raise
+    sync(run / "row.json", run)
+    check_state.release(run)
 
 
 # -- from a directory
