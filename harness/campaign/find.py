@@ -16,8 +16,9 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import untrusted
+from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.create import changed_settings
-from splitbrain.harness.campaign.directory import CAMPAIGN, JOB, CampaignDirectory
+from splitbrain.harness.campaign.directory import CAMPAIGN, JOB, PRUNED, CampaignDirectory
 from splitbrain.harness.campaign.load import Table, laid_over, load
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.catalogue.run_files import load_assignment
@@ -35,6 +36,8 @@ _NO_MATTER = ("name", "jobs", "budget", "shrink", "keep", "gate")
 
 _CLOCKS_DIFFER_S = 300.0
 """How far the clock of the machine that ran a campaign may be ahead."""
+
+_MERGE_AGAIN = "merge its shards again"
 
 
 class _PlanName(msgspec.Struct):
@@ -65,15 +68,21 @@ def find(store: Path, text: str) -> CampaignDirectory:
     Raises `UsageError`.
     """
     if (entry := newest(store, text)) is not None:
+        _refuse_link(entry.campaign.path)
         return entry.campaign
     for path in (Path(text), store / text):
-        if (path / CAMPAIGN).exists() and Path(os.path.normpath(path)).is_symlink():
-            raise UsageError(f"{path}: a symbolic link; name the directory that it points to")
+        if os.path.exists(path / CAMPAIGN):
+            _refuse_link(path)
         if (real := path.resolve()).is_dir() and (entry := _entry(real.parent, real.name)) is not None:
             return entry.campaign
     known = [campaign.name for campaign in campaigns(store)]
     hint = f"; the latest are {', '.join(known[-5:])}" if known else ""
     raise UsageError(f"{text}: no such campaign in {store}{hint}")
+
+
+def _refuse_link(path: Path) -> None:
+    if Path(os.path.normpath(path)).is_symlink():
+        raise UsageError(f"{path}: a symbolic link; name the directory that it points to")
 
 
 def find_to_judge(store: Path, text: str, options: Table, now: float) -> tuple[CampaignDirectory, Gate]:
@@ -86,9 +95,10 @@ def find_to_judge(store: Path, text: str, options: Table, now: float) -> tuple[C
         campaign = find(store, text)
     else:
         campaign = entry.campaign
-        problem = _obstacle(entry, now)
-        if problem is not None:
-            raise UsageError(f"{campaign.path}: the newest campaign of {entry.plan} {problem}, or name one to judge")
+        _require_usable(entry, now, "judge")
+        if not campaign.finished:
+            advice = _MERGE_AGAIN if campaign.definition().parts else "wait for it, continue it with --resume"
+            raise _refusal(entry, f"has not ended: {advice}", "judge")
     definition = campaign.definition()
     if not Path(text).is_file():
         return campaign, load(None, laid_over(definition.plan, {"gate": options})).gate
@@ -99,15 +109,40 @@ def find_to_judge(store: Path, text: str, options: Table, now: float) -> tuple[C
     return campaign, plan.gate
 
 
-def _obstacle(entry: Entry, now: float) -> str | None:
-    """Return why no gate can judge the newest campaign, and what to do."""
+def find_to_resume(store: Path, plan: str | None, shard: tuple[int, int] | None, now: float) -> CampaignDirectory:
+    """Return the newest campaign of that plan and shard; None stands for any.
+
+    Raises `UsageError` if there is none, or if a damaged campaign may be the newest.
+    """
+    for entry in reversed(entries(store)):
+        if plan in (None, entry.plan):
+            _require_usable(entry, now, "resume")
+            if shard in (None, entry.campaign.definition().shard):
+                return entry.campaign
+    raise UsageError(f"--resume: no matching campaign in {store}; omit --resume to start a new one")
+
+
+def require_resumable(campaign: CampaignDirectory) -> None:
+    """Raise `UsageError` for a merged campaign that is incomplete: the runs that it lacks may have failed."""
+    if campaign.definition().parts:
+        planned = audit(campaign).planned
+        if planned.missing or not planned.finished:
+            problem = "a merged campaign is incomplete, and repeating its runs could hide a failure"
+            raise UsageError(f"{campaign.path}: {problem}; resume any shard that has not ended, and {_MERGE_AGAIN}")
+
+
+def _require_usable(entry: Entry, now: float, action: str) -> None:
+    """Raise `UsageError` if the newest campaign is damaged, or may only seem to be the newest."""
+    _refuse_link(entry.campaign.path)
     if entry.broken:
-        return f"has no readable {CAMPAIGN}: copy or run it again"
+        raise _refusal(entry, f"has no readable {CAMPAIGN}: copy or run it again", action)
     if entry.began > now + _CLOCKS_DIFFER_S:
-        return f"began in the future, at {format_time(entry.began)}: set the clock, or remove it"
-    if not entry.campaign.finished:
-        return "has not ended: wait for it, continue it with --resume"
-    return None
+        problem = f"began in the future, at {format_time(entry.began)}: set the clock, or remove it"
+        raise _refusal(entry, problem, action)
+
+
+def _refusal(entry: Entry, problem: str, action: str) -> UsageError:
+    return UsageError(f"{entry.campaign.path}: the newest campaign of {entry.plan} {problem}, or name one to {action}")
 
 
 def newest(store: Path, text: str) -> Entry | None:
@@ -128,9 +163,14 @@ def entries(store: Path) -> list[Entry]:
         return []
     store = store.resolve()
     with os.scandir(store) as inside:
-        names = [one.name for one in inside if one.is_dir(follow_symlinks=False)]
+        names = [one.name for one in inside if one.is_dir(follow_symlinks=False) or _is_moved(one)]
     found = [entry for name in names if (entry := _entry(store, name)) is not None]
     return sorted(found, key=lambda entry: (entry.began, not entry.renamed, entry.campaign.name))
+
+
+def _is_moved(entry: os.DirEntry[str]) -> bool:
+    """Return whether it is a link with the name of a campaign. It is not followed, but it may be the newest."""
+    return entry.is_symlink() and re.fullmatch(_STAMPED, entry.name) is not None
 
 
 def _entry(store: Path, name: str) -> Entry | None:
@@ -138,29 +178,43 @@ def _entry(store: Path, name: str) -> Entry | None:
     if name.startswith(".") or is_link_name(name):
         return None
     campaign = CampaignDirectory(store, store / name)
+    if campaign.path.is_symlink():
+        return _inferred(campaign, [])
     try:
         head = untrusted.load(campaign.path / CAMPAIGN, _Head)
     except BadRecord:
-        return _inferred(campaign)
+        return None if is_pruned(campaign.path) else _inferred(campaign, _run_directories(campaign.path))
     return Entry(campaign=campaign, plan=head.plan.name, began=head.began, renamed=head.campaign != name)
 
 
-def _inferred(campaign: CampaignDirectory) -> Entry | None:
+def is_pruned(path: Path) -> bool:
+    """Return whether the directory is what pruning left of a campaign."""
+    return os.path.lexists(path / PRUNED) and not os.path.lexists(path / CAMPAIGN)
+
+
+def _run_directories(campaign: Path) -> list[Path]:
+    try:
+        return [campaign / name for name in os.listdir(campaign) if re.fullmatch(JOB, name)]
+    except OSError:
+        return []
+
+
+def _inferred(campaign: CampaignDirectory, runs: Sequence[Path]) -> Entry | None:
     """Return what the runs of a campaign without a definition say, or else the name of its directory."""
     name, began = campaign.name, None
-    with os.scandir(campaign.path) as inside:
-        runs = [Path(one.path) for one in inside if re.fullmatch(JOB, one.name)]
     for run in runs:
         with suppress(BadRecord):
             assignment = load_assignment(run)
             name, began = assignment.campaign, assignment.began
             break
     stamped = re.fullmatch(_STAMPED, name)
-    if stamped is None and not (campaign.path / CAMPAIGN).exists():
+    if stamped is None and not os.path.lexists(campaign.path / CAMPAIGN):
         return None
     plan = stamped["plan"] if stamped else name.rpartition("-")[0]
-    if began is None:
-        began = _seconds(stamped["time"]) if stamped else campaign.path.stat().st_mtime
+    if stamped:  # not the time of a run: those of a merged campaign are older than the campaign itself
+        began = _seconds(stamped["time"])
+    elif began is None:
+        began = campaign.path.stat().st_mtime
     return Entry(campaign=campaign, plan=plan, began=began, broken=True)
 
 

@@ -102,7 +102,7 @@ def campaign_command(
     if judge is not None and not dry_run:
         judge.remove_reports()
     if resume:
-        campaign, definition, wanted = _resumed(store, plan, options, part, terminal)
+        campaign, definition, wanted = _resumed(store, plan, options, part)
         maker = _engine(engine, scheduler, wanted, terminal)
         _prune(campaign.store, wanted, terminal, campaign)
     else:
@@ -176,11 +176,10 @@ def _resumed(
     path: Path | None,
     options: dict[str, Any],
     part: tuple[int, int],
-    terminal: Terminal,
 ) -> tuple[CampaignDirectory, Definition, Plan]:
     """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all."""
     from splitbrain.harness.campaign.create import require_unchanged
-    from splitbrain.harness.campaign.find import find
+    from splitbrain.harness.campaign.find import find, find_to_resume, require_resumable
     from splitbrain.harness.campaign.load import laid_over, load
 
     if path is not None and not path.is_file():
@@ -190,13 +189,12 @@ def _resumed(
     else:
         recorded = path is None and "seeds" not in options
         given = None if recorded else load(path, options)
-        known = _readable(store, given.name if given else options.get("name"), terminal)
-        known = [(one, definition) for one, definition in known if recorded or definition.shard == part]
-        if not known:
-            raise UsageError(f"--resume: no matching campaign in {store}; omit --resume to start a new one")
-        campaign, definition = known[-1]
+        name = given.name if given else options.get("name")
+        campaign = find_to_resume(store, name, None if recorded else part, time.time())
+        definition = campaign.definition()
         plan = given or load(None, laid_over(definition.plan, options))
     require_unchanged(definition, plan)
+    require_resumable(campaign)
     named = plan if path is not None and path.is_file() else load(None, {"seeds": {"count": 1}, **options})
     _require_named_code(definition, named)
     return campaign, definition, plan
@@ -211,19 +209,6 @@ def _require_named_code(definition: Definition, named: Plan) -> None:
     if any(shlex.split(flag)[1] not in asked for flag in flags):
         missing = " ".join(definition.own_code() or sorted(flags))
         raise UsageError(f"--resume: the campaign runs code of its own: if you trust that, add {missing}")
-
-
-def _readable(store: Path, plan: str | None, terminal: Terminal) -> list[tuple[CampaignDirectory, Definition]]:
-    """Return the readable campaigns of that plan, or of all plans, the oldest first. Report the others."""
-    from splitbrain.harness.campaign.find import campaigns
-
-    readable = []
-    for campaign in campaigns(store, plan):
-        try:
-            readable.append((campaign, campaign.definition()))
-        except UsageError as error:
-            terminal.say(f"skipped: {error}")
-    return readable
 
 
 def _engine(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) -> Executor:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import shutil
+import time
 from datetime import UTC, datetime
 
 import pytest
 
 from splitbrain.harness.campaign.directory import Definition, create_directory
 from splitbrain.harness.campaign.expand import cells_of, seeds_of
-from splitbrain.harness.campaign.find import campaigns, find, find_to_judge
+from splitbrain.harness.campaign.find import campaigns, find, find_to_judge, find_to_resume
 from splitbrain.harness.campaign.load import load
 from splitbrain.harness.catalogue.cells import Job
 from splitbrain.harness.errors import UsageError
@@ -76,6 +77,54 @@ def test_a_copy_that_broke_off_is_the_newest_all_the_same(tmp_path, began, left)
         judged(tmp_path)
 
 
+def replace_with_link(file):
+    file.parent.symlink_to(file.parent.rename(file.parents[2] / "moved"))
+
+
+DAMAGE = {
+    "empty": lambda file: file.write_text(""),
+    "missing": lambda file: file.unlink(),
+    "truncated": lambda file: file.write_text(file.read_text()[:200]),
+    "garbage": lambda file: file.write_bytes(bytes(range(256))),
+    "a directory": lambda file: (file.unlink(), file.mkdir()),
+    "without cells": lambda file: file.write_text(json.dumps({**json.loads(file.read_text()), "cells": None})),
+    "of a newer version": lambda file: file.write_text(json.dumps({**json.loads(file.read_text()), "schema": 99})),
+    "moved and linked": replace_with_link,
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_no_command_falls_back_to_an_older_campaign(tmp_path, began, splitbrain, damage):
+    (tmp_path / "night.toml").write_text(PLAN)
+    age_s = NOW - time.time()
+    old, tonight = began(age_s + 20), began(age_s + 10)
+    DAMAGE[damage](tonight.path / "campaign.json")
+    for command in (
+        *("campaign night.toml --resume --gate", "campaign night --resume", "campaign --resume --name night"),
+        *("campaign --resume", "campaign night.toml --resume --shard 1/2", "gate night", "gate night.toml"),
+        *(f"compare {old.name} night", "show night.toml", "merge night"),
+    ):
+        code, out, err = splitbrain(*command.split())
+        assert (code, out, err.count("\n")) == (254, "", 1), command
+        assert tonight.name in err, command
+
+
+def test_a_damaged_campaign_does_not_block_a_later_one_or_another_plan(began):
+    damaged, last = began(20), began(10)
+    (damaged.path / "campaign.json").write_text("")
+    (last.store / "other-20990101T000000.000Z").mkdir()
+    assert find_to_resume(last.store, "night", (1, 1), NOW) == last
+
+
+def test_a_damaged_merged_campaign_is_newer_than_its_runs(tmp_path, began):
+    began(20)
+    merged = began(10)
+    merged.assign(Job(0, merged.definition().cells[0], 1), NOW - 30, merged.name)
+    (merged.path / "campaign.json").write_text("")
+    with pytest.raises(UsageError, match=r"no readable campaign.json"):
+        judged(tmp_path)
+
+
 def test_one_that_has_not_ended_is_judged_only_if_it_is_named(tmp_path, began):
     began(20)
     killed = began(10)
@@ -90,6 +139,8 @@ def test_one_of_the_future_is_not_judged(tmp_path, began):
     began(-100 * 86400)
     with pytest.raises(UsageError, match="began in the future"):
         judged(tmp_path)
+    with pytest.raises(UsageError, match="began in the future"):
+        find_to_resume(tmp_path / "store", "night", None, NOW)
 
 
 def test_a_plan_is_not_judged_by_a_campaign_that_tested_something_else(tmp_path, began):
