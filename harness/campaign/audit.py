@@ -21,7 +21,7 @@ from splitbrain.harness.catalogue.first_version import renamed_text
 from splitbrain.harness.catalogue.row import Row, counts_of
 from splitbrain.harness.catalogue.row_builder import RunRecord, job_and_attempt, missing_file, read_record
 from splitbrain.harness.escape import short
-from splitbrain.harness.store import save
+from splitbrain.harness.store import save, sync
 from splitbrain.harness.untrusted import BadRecord, Count, Integer
 
 
@@ -98,11 +98,12 @@ def audit(campaign: CampaignDirectory, ending: bool = False) -> Audit:
     )
 
 
-def write_summary(campaign: CampaignDirectory, missing: Sequence[str] = ()) -> Summary:
-    """Save and return the summary of a campaign that has finished. `missing` adds to what the audit finds."""
+def write_summary(campaign: CampaignDirectory) -> Summary:
+    """Save and return the summary of a campaign that has finished."""
     found = audit(campaign, ending=True)
-    summary = summarise(campaign, found.planned.runs, found.rows, [*missing, *found.planned.missing])
+    summary = summarise(campaign, found.planned.runs, found.rows, found.planned.missing)
     save(campaign.summary, summary)
+    sync(campaign.summary, campaign.path)
     return summary
 
 

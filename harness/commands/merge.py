@@ -18,7 +18,6 @@ def merge_command(
     json: Annotated[bool, Flag("--json", help="Print only the summary, as a JSON object.")] = False,
 ) -> None:
     """Merge the shards of a campaign into one. Exits with its verdict: invalid over unknown over valid."""
-    from splitbrain.harness.campaign.audit import write_summary
     from splitbrain.harness.campaign.find import find
     from splitbrain.harness.campaign.merge import merge, missing_shards
     from splitbrain.harness.report.campaign import render, sentence
@@ -28,8 +27,7 @@ def merge_command(
     terminal = Terminal(json)
     if absent := missing_shards(found):
         terminal.say(f"shards missing: {', '.join(map(str, absent))}")
-    merged, missing = merge(found, store, time.time())
-    summary = write_summary(merged, missing)
+    merged, summary = merge(found, store, time.time())
     terminal.best_effort("the morning report", lambda: write_morning_report(merged))
     if json:
         terminal.document(summary)
