@@ -8,8 +8,10 @@ First goes whatever is too old. Then, while the store is too large, and the olde
 4. campaigns and single runs in which something went wrong;
 5. the last campaign of each other plan.
 
-What is under way, and files of others, are never touched. Pruning never makes a gate pass: a failed run goes only with
-its whole campaign, and the last campaign of a plan only after all earlier ones.
+The last two steps are taken only if they can bring the store within its budget.
+
+What is under way, and files of others (see `own_files`), are never touched. Pruning never makes a gate pass: a failed
+run goes only with its whole campaign, and the last campaign of a plan only after all earlier ones.
 """
 
 from __future__ import annotations
@@ -18,44 +20,50 @@ import math
 import os
 import re
 import stat
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.campaign import own_files
 from splitbrain.harness.campaign.audit import audit
-from splitbrain.harness.campaign.directory import clear
-from splitbrain.harness.campaign.find import Entry, entries
+from splitbrain.harness.campaign.directory import CAMPAIGN
+from splitbrain.harness.campaign.find import Entry, entries, is_pruned
+from splitbrain.harness.campaign.merge import abandoned_drafts, remove_abandoned_drafts
 from splitbrain.harness.campaign.plan import StoreBudget
 from splitbrain.harness.campaign.retention import reduce, surplus
 from splitbrain.harness.catalogue import index as catalogue
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.catalogue.row_builder import row_of_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
 
 _DAY_S = 86400.0
-_DOOMED = ".pruned-"
-"""The prefix of a directory while it is deleted, so that nobody reads half of it."""
+_HALF_DELETED = r"\.pruned-[0-9a-f]{16}"
+"""The name that earlier versions gave a campaign or a run while they deleted it."""
 
 
 class Pruned(msgspec.Struct, frozen=True):
-    """The campaigns and single runs that were removed, how many other runs lost files, and the size of the store."""
+    """The campaigns and single runs that were removed, how many other runs lost files, and the size of the store.
+
+    `reason` says why the budget cannot be met; None if it is met.
+    """
 
     removed: Sequence[str]
     reduced: int
     bytes_before: int
     bytes_after: int
     within_budget: bool
+    reason: str | None = None
 
     def __str__(self) -> str:
         sizes = f"{self.bytes_before / 1e6:.1f} MB -> {self.bytes_after / 1e6:.1f} MB"
         what = f"campaigns and single runs removed: {len(self.removed)}, valid runs reduced: {self.reduced}"
-        over = "; still over budget: the newest campaign, what is running, and files of others stay"
-        return f"{sizes} ({what}){'' if self.within_budget else over}"
+        return f"{sizes} ({what}){'' if self.within_budget else f'; still over budget: {self.reason}'}"
 
 
 @dataclass(eq=False)
@@ -67,6 +75,17 @@ class _Stored:
     entry: Entry | None = None
     is_last: bool = False
     earlier: Sequence[Path] = ()
+
+    def locked(self) -> AbstractContextManager[None]:
+        """Return a context in which it is not running. Entering it raises `UsageError` if it is."""
+        return nullcontext() if self.entry is None else self.entry.campaign.locked()
+
+    def own_paths(self) -> list[Path]:
+        """Return what removing it deletes."""
+        if self.entry is None:
+            return own_files.with_directory(self.path, own_files.of_run(self.path))
+        paths = own_files.with_directory(self.path, own_files.of_campaign(self.path))
+        return paths if self.path in paths[-1:] else [path for path in paths if path != self.path / CAMPAIGN]
 
     @cached_property
     def valid(self) -> tuple[list[Row], bool]:
@@ -102,18 +121,16 @@ def prune(
     for one in old:
         if one.began < oldest:
             pruner.attempt(pruner.remove, one)
-    for step, stored in (
-        (pruner.keep_results, old),
-        (pruner.keep_failures, old),
-        (pruner.keep_results, newest),
-        (pruner.remove, old),
-    ):
-        for one in stored:
-            if pruner.exceeds(most_bytes):
-                pruner.attempt(step, one)
+    for step, stored in ((pruner.keep_results, old), (pruner.keep_failures, old), (pruner.keep_results, newest)):
+        pruner.until_within(most_bytes, step, stored)
     pruner.settle()
+    removable = pruner.removable(old) if pruner.exceeds(most_bytes) else {}
+    if pruner.size_bytes - sum(map(pruner.size_of, removable.values())) <= most_bytes:
+        pruner.until_within(most_bytes, pruner.remove, old)
+        pruner.settle()
     removed = [str(path.relative_to(store)) for path in pruner.removed]
-    return Pruned(removed, pruner.reduced, before, pruner.size_bytes, pruner.size_bytes <= most_bytes)
+    reason = pruner.explain(most_bytes, removable) if pruner.exceeds(most_bytes) else None
+    return Pruned(removed, pruner.reduced, before, pruner.size_bytes, reason is None, reason)
 
 
 class _Pruner:
@@ -126,10 +143,11 @@ class _Pruner:
         self._gone: set[str] = set()
         self._rows: dict[Path, list[Row]] = {}
         self._is_settled = True
-        if not dry_run:
-            for doomed in store.glob(f"{_DOOMED}*"):  # left by a process that was killed
-                with suppress(OSError):
-                    clear(doomed)
+        if dry_run:
+            self._gone.update(map(str, abandoned_drafts(store)))
+        else:
+            remove_abandoned_drafts(store)
+            _finish_deletions(store)
         self._measure()
 
     @property
@@ -142,12 +160,53 @@ class _Pruner:
             self.settle()
         return self.size_bytes > most_bytes
 
+    def until_within(self, most_bytes: float, step: Callable[[_Stored], None], stored: Iterable[_Stored]) -> None:
+        for candidate in stored:
+            if self.exceeds(most_bytes):
+                self.attempt(step, candidate)
+
+    def removable(self, stored: Iterable[_Stored]) -> dict[Path, list[Path]]:
+        """Return the campaigns and single runs that could still be removed, each with what that would delete."""
+        removable: dict[Path, list[Path]] = {}
+
+        def consider(candidate: _Stored) -> None:
+            if all(path in self.removed or path in removable for path in candidate.earlier):
+                paths = candidate.own_paths()
+                for directory in {path.parent for path in paths}:
+                    if not os.access(directory, os.W_OK):
+                        raise UsageError(f"{directory}: Permission denied")
+                removable[candidate.path] = paths
+
+        for candidate in stored:
+            self.attempt(consider, candidate)
+        return removable
+
+    def explain(self, most_bytes: float, removable: Mapping[Path, Sequence[Path]]) -> str:
+        """Return why the store exceeds its budget."""
+        kept = [paths for root, paths in removable.items() if root not in self.removed]
+        excluded = {str(path) for paths in kept for path in paths if not path.is_dir()}
+        sizes = {name: self._size(f"{self._store}/{name}", excluded) for name in sorted(os.listdir(self._store))}
+        kept_bytes = sum(map(self.size_of, kept))
+        reason = (
+            f"{most_bytes / 1e6:g} MB cannot be met, because {(self.size_bytes - kept_bytes) / 1e6:.1f} MB must stay: "
+            "the newest campaign, whatever is running, and files that splitbrain did not write"
+        )
+        if sizes:
+            largest = max(sizes, key=sizes.__getitem__)
+            reason += f" (the largest is {short(largest)} with {sizes[largest] / 1e6:.1f} MB)"
+        if kept:
+            reason += (
+                f"; failures and the last campaign of each plan were kept, "
+                f"since deleting them would free only {kept_bytes / 1e6:.1f} MB"
+            )
+        return reason
+
     def attempt(self, step: Callable[[_Stored], None], one: _Stored) -> None:
         """Take the step, unless the campaign is running. What cannot be pruned does not keep the rest from it."""
         if one.path in self.removed or one.path in self._stuck:
             return
         try:
-            with one.entry.campaign.locked() if one.entry is not None else nullcontext():
+            with one.locked():
                 step(one)
         except (UsageError, EnvironmentFailure, OSError) as error:
             self._stuck.add(one.path)
@@ -167,9 +226,14 @@ class _Pruner:
         if any(path not in self.removed for path in one.earlier):
             return
         runs = 1 if one.entry is None else len(list(one.entry.campaign.runs()))
-        freed = self._size(str(one.path)) + runs * self._row_bytes
-        if not self._dry_run:
-            clear(one.path.rename(self._store / f"{_DOOMED}{os.urandom(8).hex()}"))
+        paths = one.own_paths()
+        freed = self.size_of(paths) + runs * self._row_bytes
+        if self._dry_run:
+            self._gone.update(map(str, paths))
+        elif one.entry is None:
+            own_files.delete(paths)
+        else:
+            own_files.delete_campaign(one.path)
         self.removed[one.path] = None
         self._rows.pop(one.path, None)
         self._count(freed)
@@ -177,10 +241,10 @@ class _Pruner:
     def _reduce(self, one: _Stored, keeps: str) -> None:
         rows, _ = one.valid
         for row in rows:
-            if files := surplus(self._store / row.run, keeps):
-                freed = sum(map(self._size, files))
+            if files := [path for path in surplus(self._store / row.run, keeps) if str(path) not in self._gone]:
+                freed = self.size_of(files)
                 self._rows.setdefault(one.path, []).append(row if self._dry_run else reduce(self._store, row, keeps))
-                self._gone.update(files)
+                self._gone.update(map(str, files))
                 self._count(freed)
 
     def _count(self, freed_bytes: int) -> None:
@@ -211,22 +275,45 @@ class _Pruner:
         runs = sum(path.is_dir() for path in self._store.glob("*/*"))
         self._row_bytes = self._size(str(self._store / catalogue.FILE)) // max(runs, 1)
 
-    def _size(self, root: str) -> int:
-        """Return the bytes that a file or a directory takes, in whole blocks as du(1) counts them."""
+    def size_of(self, paths: Iterable[Path]) -> int:
+        """Return the bytes that deleting exactly these paths frees."""
+        return sum(_bytes_on_disk(path.lstat()) for path in paths if str(path) not in self._gone)
+
+    def _size(self, root: str, excluded: Collection[str] = ()) -> int:
+        """Return the bytes that a file or a directory takes."""
         total, paths = 0, [root]
         while paths:
-            if (path := paths.pop()) not in self._gone:
+            if (path := paths.pop()) not in self._gone and path not in excluded:
                 with suppress(OSError):  # a run that is under way has just removed it
                     status = os.lstat(path)
-                    total += max(status.st_blocks * 512, status.st_size)
+                    total += _bytes_on_disk(status)
                     if stat.S_ISDIR(status.st_mode):
                         paths += [f"{path}/{name}" for name in os.listdir(path)]
         return total
 
 
+def _bytes_on_disk(status: os.stat_result) -> int:
+    """Return the size in whole blocks, as du(1) counts them."""
+    return max(status.st_blocks * 512, status.st_size)
+
+
+def _finish_deletions(store: Path) -> None:
+    """Delete what a killed process left of campaigns and runs, and directories that a user has emptied since."""
+    for path in store.iterdir():
+        with suppress(OSError):
+            if path.is_symlink():
+                continue
+            if is_pruned(path):
+                own_files.delete_campaign(path)
+            elif re.fullmatch(_HALF_DELETED, path.name):
+                own_files.delete(own_files.of_campaign(path))
+                own_files.delete(own_files.with_directory(path, own_files.of_run(path)))
+
+
 def _campaigns(store: Path) -> Iterator[_Stored]:
     """Yield the campaigns, the oldest first, without directories that only have the name of one."""
-    ours = [entry for entry in entries(store) if not entry.broken or any(entry.campaign.path.glob("*/job.json"))]
+    directories = [entry for entry in entries(store) if not entry.campaign.path.is_symlink()]
+    ours = [entry for entry in directories if not entry.broken or any(entry.campaign.path.glob("*/job.json"))]
     last = {entry.plan: entry for entry in ours}
     for entry in ours:
         is_last = entry is last[entry.plan]

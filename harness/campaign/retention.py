@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign.directory import clear
+from splitbrain.harness.campaign import own_files
 from splitbrain.harness.campaign.plan import Keep
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.errors import EnvironmentFailure
@@ -26,9 +26,9 @@ _KEPT = {"row": _ROW_FILES, "results": RESULT_FILES}
 """What is left of a valid run that is not kept whole, by `Row.keeps`."""
 
 
-def surplus(run: Path, keeps: str) -> list[str]:
-    """Return the paths in a run's directory beyond its `results`, or its `row`."""
-    return [f"{run}/{name}" for name in os.listdir(run) if name not in _KEPT[keeps]]
+def surplus(run: Path, keeps: str) -> list[Path]:
+    """Return what splitbrain wrote in a run's directory beyond its `results`, or its `row`."""
+    return own_files.of_run(run, _KEPT[keeps])
 
 
 def reduce(store: Path, row: Row, keeps: str) -> Row:
@@ -40,8 +40,7 @@ def reduce(store: Path, row: Row, keeps: str) -> Row:
         with suppress(EnvironmentFailure):
             save(run / "row.json", reduced)
             is_saved = True
-    for path in surplus(run, keeps):
-        clear(Path(path))
+    own_files.delete(surplus(run, keeps))
     if not is_saved:
         save(run / "row.json", reduced)
     return reduced
@@ -85,7 +84,8 @@ class Retention:
             self._say(f"disk budget: removed {(before - self._bytes) / 1e6:.1f} MB of the oldest valid runs")
         if self._bytes > self._budget and not self._warned:
             self._warned = True
-            self._say(f"disk budget: exceeded by failures, which are never removed ({self._bytes / 1e6:.1f} MB)")
+            what = "failures and files that splitbrain did not write"
+            self._say(f"disk budget: exceeded by {what}, which are never removed ({self._bytes / 1e6:.1f} MB)")
         return pruned
 
     def _reduce(self, row: Row) -> Row:

@@ -6,12 +6,13 @@ import json
 import os
 import shutil
 import time
+from contextlib import nullcontext
 from datetime import UTC, datetime
 
 import pytest
 
 from night import SHORT, summary, the_campaign
-from splitbrain.harness.campaign import retention
+from splitbrain.harness.campaign import own_files, retention
 from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan import StoreBudget
@@ -114,9 +115,122 @@ def test_files_of_others_stay_and_links_are_not_followed(night, store, tmp_path)
         path.parent.mkdir(parents=True)
         path.write_text("{}")
     before = files(outside)
-    assert pruned(store, disk_mb=0.001).removed == [old.name]
+    assert pruned(store, days=2, disk_mb=0.001).removed == [old.name]
     assert files(outside) == before
     assert all(path.exists() for path in foreign)
+
+
+def add_files(root, *names):
+    paths = [root / name for name in names]
+    for path in paths:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("mine")
+    return paths
+
+
+def regular_files(path):
+    return {file for file in path.rglob("*") if file.is_file()}
+
+
+IN_A_RUN = ("notes.json", "results.json.bak", "n1/my.log", "n1/node.log", "n1/data/boot", "n9/trace.jsonl")
+IN_A_RUN += ("copy/history.jsonl", "shrunk/notes.txt")
+IN_A_CAMPAIGN = ("analysis.md", "failure-best.png", "notes/report.md", *(f"000-1/{name}" for name in IN_A_RUN))
+
+
+@pytest.mark.parametrize("budget", [("--disk-mb", 0.001), ("--days", 2, "--disk-mb", 0.001)], ids=["size", "age"])
+def test_files_of_a_user_stay_where_they_are(night, store, splitbrain, budget):
+    old, newest = night(3), night(1)
+    mine = add_files(old, *IN_A_CAMPAIGN)
+    in_newest = add_files(newest, *IN_A_CAMPAIGN)
+    expected = summary(splitbrain("prune", *budget, "--json", "--dry-run")[1])
+    assert summary(splitbrain("prune", *budget, "--json")[1]) == expected
+    assert expected["removed"] == [old.name]
+    assert regular_files(old) == {*mine, old / "campaign.json.pruned"}
+    assert all(path.exists() for path in in_newest)
+    assert not (newest / "000-1/n1/trace.jsonl").exists()
+    assert not (newest / "000-1/n2").exists()
+
+
+def test_what_stays_of_a_campaign_is_no_campaign_and_goes_with_the_last_file_of_the_user(night, store, splitbrain):
+    old, _ = night(3, plan="week"), night(1)
+    (notes,) = add_files(old, "notes.txt")
+    assert pruned(store, days=2).removed == [old.name]
+    assert "no such campaign" in splitbrain("gate", "week")[2]
+    assert "no matching campaign" in splitbrain("campaign", "--resume", "--name", "week")[2]
+    assert old.name not in splitbrain("runs")[1]
+    assert pruned(store, days=2).removed == []
+    notes.unlink()
+    pruned(store, days=2)
+    assert not old.exists()
+
+
+def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch):
+    old, by_old_version, newest = night(4), night(3), night(1)
+    mine = add_files(by_old_version.rename(store / ".pruned-0123456789abcdef"), "000-1/notes.txt")
+    mine += add_files(store, ".pruned-notes/report.md")
+    delete = own_files.delete
+
+    def interrupted(paths):
+        if any(old in path.parents for path in paths):
+            delete(paths[: len(paths) // 2])
+            raise KeyboardInterrupt
+        delete(paths)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(own_files, "delete", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            pruned(store, days=2)
+    pruned(store, days=90)
+    assert regular_files(store) - regular_files(newest) == set(mine)
+    assert not old.exists()
+
+
+def test_a_resumed_campaign_keeps_files_of_a_user_in_its_runs(splitbrain, campaign_of):
+    campaign = campaign_of(*SHORT, "--seeds", "1")
+    mine = add_files(campaign, *IN_A_CAMPAIGN)
+    assert splitbrain("campaign", campaign, "--resume", "--gate")[0] == 0
+    assert all(path.exists() for path in mine)
+
+
+@pytest.mark.local
+@pytest.mark.slow
+@pytest.mark.parametrize("has_list", [True, False], ids=["this version", "earlier versions"])
+def test_the_data_of_real_nodes_goes_but_not_what_a_user_added(splitbrain, store, has_list):
+    splitbrain("run", "--env", "local", "--nodes", 1, "--nemesis", "none", "--time-limit", 0.5)
+    run = (store / "latest").resolve()
+    if not has_list:
+        (run / "node-files.json").unlink()
+        shutil.copy2(run / "n1/trace.jsonl", run / "n1/data/any-name.db")
+    mine = add_files(run, "notes.txt", "n1/my.log", "n1/data/notes.json", "n1/data/more/wal-00000000.log")
+    for path in mine:
+        os.utime(path, (time.time() + 60,) * 2)
+    assert squeeze(store).reduced == 1
+    assert pruned(store, disk_mb=0.001).removed == [str(run.relative_to(store))]
+    assert regular_files(store) == set(mine)
+
+
+def test_failures_stay_if_deleting_them_cannot_meet_the_budget(night, store, splitbrain, tmp_path):
+    failed, good, _ = night(3, failed=True), night(2), night(1)
+    with (store / "core.1234").open("wb") as core:
+        core.truncate(60_000_000)
+    expected = summary(splitbrain("prune", "--disk-mb", 50, "--json", "--dry-run")[1])
+    assert (expected["removed"], expected["within_budget"]) == ([good.name], False)
+    assert "50 MB cannot be met" in expected["reason"]
+    assert "the largest is core.1234 with 60.0 MB" in expected["reason"]
+    assert expected["reason"] in splitbrain("prune", "--disk-mb", 50)[1]
+    (tmp_path / "night.toml").write_text("[store]\ndisk_mb = 50\n")
+    assert "cannot be met" in splitbrain("campaign", "night.toml", *SHORT, "--seeds", 1)[2]
+    assert (failed / "000-2/history.jsonl").exists()
+
+
+@pytest.mark.parametrize("obstacle", ["a file of the user", "a running campaign"])
+def test_what_cannot_be_deleted_does_not_count_as_room_to_gain(night, store, obstacle):
+    failed, large, _ = night(3, failed=True), night(2, failed=True), night(1)
+    is_running = obstacle == "a running campaign"
+    (large / "000-2" / ("output.txt" if is_running else "dump")).write_bytes(bytes(2_000_000))
+    with CampaignDirectory(store, large).locked() if is_running else nullcontext():
+        assert pruned(store, disk_mb=1).removed == []
+    assert failed.exists()
 
 
 def test_single_runs_count_once_they_have_ended(splitbrain, store):
