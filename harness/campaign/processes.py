@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import signal
 import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from splitbrain.harness.agent.process import state_of
+
 STARTER = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.starter")
+_POLL_S = 0.01
 
 
 class Starter:
@@ -57,12 +60,19 @@ class RunProcess:
         self.starter = starter
         request = {"words": words, "memory_bytes": memory_mb << 20, "output": str(output)}
         self.pid = starter.ask(json.dumps(request))
-        self._descriptor = os.pidfd_open(self.pid)
 
     def ends_within(self, seconds: float) -> bool:
-        """Return whether the process ends within that time."""
-        ready, _, _ = select.select([self._descriptor], [], [], seconds)
-        return bool(ready)
+        """Return whether the process ends within that time.
+
+        This polls because only the starter can call `waitpid`, and the Python builds of conda-forge and uv have no
+        `os.pidfd_open`.
+        """
+        deadline = time.monotonic() + seconds
+        while (state := state_of(self.pid)) is not None and state.is_alive:
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(_POLL_S)
+        return True
 
     def signal_group(self, number: signal.Signals) -> None:
         with suppress(ProcessLookupError):
@@ -70,7 +80,6 @@ class RunProcess:
 
     def reap(self) -> int:
         """Return the exit code, once the whole group has ended. Raises `OSError` if the starter has."""
-        os.close(self._descriptor)
         return self.starter.ask("reap")
 
 
