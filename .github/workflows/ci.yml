@@ -14,7 +14,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          # The first two are for tests/test_supported_versions.py. The last one is the default.
+          python-version: |
+            3.11
+            3.15
+            ${{ matrix.python }}
       - run: sudo scripts/system-packages test
       # Without this, only root can create the namespaces of the local environment.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from http.client import HTTPConnection
-from typing import Any, ClassVar, TypeVar
+from typing import ClassVar, TypeVar
 
 from msgspec import Struct, field, json
 
@@ -113,8 +113,7 @@ class EtcdClient:
         text = response.read()
         if response.status != 200:
             raise OSError(text.decode())
-        decoded: T = _DECODERS[answer].decode(text)
-        return decoded
+        return json.decode(text, type=answer, strict=False)
 
     def close(self) -> None:
         self._connection.close()
@@ -156,9 +155,3 @@ class _Status(Struct, rename="camel"):
     raft_term: int
     raft_index: int
     leader: int = 0
-
-
-_DECODERS: Mapping[type, json.Decoder[Any]] = {
-    kind: json.Decoder(kind, strict=False) for kind in (_Range, _Transaction, _Members, _Status)
-}
-"""Made before there are threads: msgspec can crash the process if several are the first to decode a type."""
