@@ -20,12 +20,16 @@ from splitbrain.harness.systems.client import Definite, Mismatch
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection
+    from nats.js import JetStreamContext
     from nats.js.kv import KeyValue
 
 _TIMEOUT_S = 5.0
 _DIRECT_S = 0.2
 """How long a direct read may take. It goes to any copy, also one that is cut off, and the next may have more luck."""
 _BUCKET = "registers"
+_STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
+_NO_MESSAGE_FOUND = 10037
+"""JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
 _MOST_COPIES = 5
 """JetStream keeps no more."""
 
@@ -69,7 +73,7 @@ class Nats(System):
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return which leader the node knows for the bucket, and how much of the bucket it has."""
         with _OPENER.open(f"http://{node.address}:{_monitor(node)}/jsz?streams=true", timeout=_TIMEOUT_S) as answer:
-            accounts = _JETSTREAM.decode(answer.read()).account_details
+            accounts = json.decode(answer.read(), type=_JetStream).account_details
         for stream in (stream for account in accounts for stream in account.stream_detail):
             leader = stream.cluster.leader if len(nodes) > 1 else node.name
             return NodeStatus(leader == node.name, leader=leader or None, last=stream.state.last_seq)
@@ -115,18 +119,18 @@ class NatsClient:
         self._node = node
         self._direct = direct
         self._connection: Connection | None = None
-        self._bucket: KeyValue | None = None
+        self._jetstream: JetStreamContext | None = None
 
     async def read(self, key: object) -> object:
         return (await self._find(key))[0]
 
     async def write(self, key: object, value: object) -> None:
-        await (await self._open()).put(str(key), json.encode(value))
+        await (await self._bucket()).put(str(key), json.encode(value))
 
     async def cas(self, key: object, old: object, new: object) -> Mismatch | bool:
         from nats.js.errors import KeyWrongLastSequenceError
 
-        bucket = await self._open()
+        bucket = await self._bucket()
         for _ in range(recipes.ATTEMPTS):
             value, revision = await self._find(key)
             if value != old:
@@ -139,34 +143,45 @@ class NatsClient:
         raise Definite("others were faster")
 
     async def _find(self, key: object) -> tuple[object, int]:
-        """Return the value of a key, and the revision of the bucket that wrote it."""
-        from nats.js.errors import KeyNotFoundError
+        """Return the value of a key, and the revision of the bucket that wrote it.
 
-        bucket = await self._open()
+        This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
+        """
+        from nats.js.errors import NotFoundError
+
+        jetstream, subject = await self._open(), f"{_SUBJECT_PREFIX}{key}"
         try:
             async with asyncio.timeout(_DIRECT_S if self._direct else None):
-                entry = await bucket.get(str(key))
+                message = await jetstream.get_msg(_STREAM, subject=subject, direct=self._direct)
         except TimeoutError as error:
             raise Definite("no copy answered") from error
-        except KeyNotFoundError:
-            return None, 0
-        return json.decode(entry.value or b"null"), entry.revision or 0
+        except NotFoundError as error:
+            # The reply to a direct read has no error code, but only a server that has the stream sends one.
+            if self._direct or error.err_code == _NO_MESSAGE_FOUND:
+                return None, 0
+            raise Definite(str(error.description)) from error
+        if message.subject != subject:
+            raise Definite("the reply is for another key")
+        return json.decode(message.data or b"null"), message.seq or 0
 
-    async def _open(self) -> KeyValue:
-        """Return the bucket. Without a connection, no operation can have begun.
+    async def _bucket(self) -> KeyValue:
+        """Return the bucket.
 
         Nobody is asked about the bucket: only its leader would answer, so clients of a node that is cut off would idle.
         """
         from nats.js.kv import KeyValue
 
-        if self._bucket is None:
+        return KeyValue(_BUCKET, _STREAM, _SUBJECT_PREFIX, await self._open(), self._direct)
+
+    async def _open(self) -> JetStreamContext:
+        """Connect on first use. Without a connection, no operation can have begun."""
+        if self._jetstream is None:
             try:
                 self._connection = await _connect(self._node)
             except Exception as error:
                 raise Definite(f"not connected: {error!r}") from error
-            stream = self._connection.jetstream(timeout=_TIMEOUT_S)
-            self._bucket = KeyValue(_BUCKET, f"KV_{_BUCKET}", f"$KV.{_BUCKET}.", stream, self._direct)
-        return self._bucket
+            self._jetstream = self._connection.jetstream(timeout=_TIMEOUT_S)
+        return self._jetstream
 
     async def close(self) -> None:
         if self._connection is not None:
@@ -192,7 +207,3 @@ class _Account(Struct):
 
 class _JetStream(Struct):
     account_details: list[_Account] = []
-
-
-_JETSTREAM = json.Decoder(_JetStream)
-"""Made before there are threads: msgspec can crash the process if several are the first to decode a type."""
