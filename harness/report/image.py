@@ -5,6 +5,7 @@ Needs matplotlib, which comes with `splitbrain[report]`.
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Sequence
 from itertools import accumulate
 from pathlib import Path
@@ -20,6 +21,9 @@ COLOURS = {"ok": "#2f6db3", "fail": "#b35c00", "info": "#7a4fb0"}
 _STYLES = ("-", "--", ":")
 _INK = "#1c2733"
 _BAD = "#c22f2f"
+_TITLE_COLUMNS = 120
+MAX_TITLE_LENGTH, MAX_OPERATION_LENGTH, MAX_PROCESS_LENGTH = 480, 80, 32
+"""In characters. Longer texts would leave no room for the charts."""
 
 
 def save_image(data: PageData, title: str, path: Path) -> None:
@@ -30,7 +34,9 @@ def save_image(data: PageData, title: str, path: Path) -> None:
         raise UsageError(missing_package(error) or str(error)) from error
     figure = Figure(figsize=(12, 8), layout="constrained")
     window_axes, latency_axes, rate_axes = figure.subplots(3, 1, height_ratios=[1.1, 1, 1])
-    figure.suptitle(title, x=0.01, ha="left", fontsize=12, wrap=True, parse_math=False)
+    # With `wrap=True`, matplotlib would parse the text between dollar signs as math, despite `parse_math=False`.
+    lines = textwrap.fill(_drawable(title, MAX_TITLE_LENGTH), _TITLE_COLUMNS)
+    figure.suptitle(lines, x=0.01, ha="left", fontsize=12, parse_math=False)
     _draw_window(window_axes, data)
     _draw_latency(latency_axes, data)
     _draw_rate(rate_axes, data)
@@ -39,6 +45,21 @@ def save_image(data: PageData, title: str, path: Path) -> None:
         axes.set_xlim(data.begin_ms, data.end_ms)
     rate_axes.set_xlabel("ms since the start of the run" if data.unit == "ms" else "events")
     figure.savefig(path, dpi=110)
+
+
+def _drawable(text: str, max_length: int) -> str:
+    """Return a text from a history as one short line, with escapes for the characters that the font cannot draw.
+
+    Draw it with `parse_math=False`.
+    """
+    from matplotlib.font_manager import FontProperties, findfont, get_font
+
+    font = get_font(findfont(FontProperties()))
+    escaped = "".join(
+        character if character.isprintable() and font.get_char_index(ord(character)) else ascii(character)[1:-1]
+        for character in text[: max_length + 1]
+    )
+    return escaped if len(escaped) <= max_length else f"{escaped[: max_length - 3]}..."
 
 
 def _draw_window(axes: Axes, data: PageData) -> None:
@@ -56,8 +77,10 @@ def _draw_window(axes: Axes, data: PageData) -> None:
         left, right = position[call], len(moments) - 0.5 if back is None else position[back]
         colour = COLOURS[("ok", "fail", "info")[operations.status[at]]]
         axes.barh(row, max(right - left, 0.05), left=left, height=0.4, color=colour)
-        axes.annotate(_operation(data, at), (left, row - 0.25), va="bottom", fontsize=10, parse_math=False)
-    names = [f"process {operations.texts[operations.process[at]]}" for at in places]
+        label = _drawable(_operation(data, at), MAX_OPERATION_LENGTH)
+        x, side = (left, "left") if 2 * left < len(moments) - 1 else (right, "right")  # extend towards the middle
+        axes.annotate(label, (x, row - 0.25), ha=side, va="bottom", fontsize=10, parse_math=False, in_layout=False)
+    names = [_drawable(f"process {operations.texts[operations.process[at]]}", MAX_PROCESS_LENGTH) for at in places]
     axes.set_yticks(range(len(names)), names, parse_math=False)
     axes.set_xticks(range(len(moments)), [f"{moment / 1000:.1f}" for moment in moments], fontsize=8)
     axes.set_ylim(len(names) - 0.5, -0.9)
