@@ -27,6 +27,7 @@ from splitbrain.harness.errors import (
     InterruptedElsewhere,
     UsageError,
     missing_package,
+    needs_linux,
 )
 
 COMMANDS = {
@@ -60,8 +61,13 @@ _COLLECT_AFTER = 1_000_000
 
 
 def application(arguments: list[str]) -> click.Group:
-    """Return the command line, in which only the command that the arguments call can be run."""
+    """Return the command line, in which only the command that the arguments call can be run.
+
+    Raises `UsageError` if that command does not work on this platform.
+    """
     called = next((word for word in arguments if not word.startswith("-")), None)
+    if called in COMMANDS and called != "check" and (reason := needs_linux()):
+        raise UsageError(f"`splitbrain {called}` {reason}; only `splitbrain check` and simulate() work here")
     return click.Group(
         "splitbrain",
         commands={
@@ -106,8 +112,9 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        signal.signal(signal.SIGHUP, signal.default_int_handler)
+    hangup = getattr(signal, "SIGHUP", None)  # Windows has none
+    if hangup and signal.getsignal(hangup) is not signal.SIG_IGN:
+        signal.signal(hangup, signal.default_int_handler)
     # A signal can fall between making a coroutine and starting it. Warnings in a user's own code are still shown.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning, r"splitbrain\.harness\.")
     gc.set_threshold(_COLLECT_AFTER)
@@ -116,7 +123,7 @@ def main() -> None:
         end = _end_of(sys.argv[1:])
     except KeyboardInterrupt:  # a second one, while the first was being reported
         end = _End(exit_codes.INTERRUPTED)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in filter(None, (signal.SIGINT, signal.SIGTERM, hangup)):
         signal.signal(number, signal.SIG_IGN)  # the rest takes no time
     code = streams.finish(end.code, end.decided)
     if end.at_once or threading.active_count() > 1:  # of clients, which may hang, or log what comes after the verdict

@@ -3,6 +3,8 @@
 The entry point turns each exception into one line and an exit code.
 """
 
+import sys
+
 HEAL_HINT = "`splitbrain heal` removes what is left"
 """What to do where something could not be stopped or removed."""
 
@@ -21,6 +23,11 @@ class Interrupted(Exception):  # noqa: N818 - by a signal, not by an error
 
 class InterruptedElsewhere(Exception):  # noqa: N818 - by a signal, not by an error
     """A signal ended the process that did the work, which has reported it already."""
+
+
+def needs_linux() -> str | None:
+    """Return why real nodes and most commands cannot run on this platform; None on Linux."""
+    return None if sys.platform == "linux" else f"needs Linux, and this platform is {sys.platform}"
 
 
 _EXTRAS = {"docker": "docker", "paramiko": "ssh", "distributed": "scale", "hypothesis": "test"}

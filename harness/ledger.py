@@ -10,7 +10,6 @@ $XDG_STATE_HOME/splitbrain, else ~/.local/state/splitbrain. `harness.heal` does 
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import stat
 from collections.abc import Iterator, Mapping
@@ -152,10 +151,17 @@ def _locked_file(directory: Path, prefix: str) -> tuple[int, Path]:
     while True:
         descriptor, path = tempfile.mkstemp(prefix=prefix, suffix=".jsonl", dir=directory)
         with suppress(BlockingIOError):
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _lock(descriptor)
             if os.fstat(descriptor).st_nlink:
                 return descriptor, Path(path)
         os.close(descriptor)  # before it was locked, `heal` took it for abandoned and removed it
+
+
+def _lock(descriptor: int) -> None:
+    """Lock the file. Raises `BlockingIOError` if another process holds the lock."""
+    import fcntl  # here, because simulations import this module and Windows has no fcntl
+
+    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def _sync_directory(directory: Path) -> None:
@@ -222,7 +228,7 @@ def abandoned() -> Iterator[list[Abandoned | Unreadable]]:
         for path in paths:
             try:
                 descriptors.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK))
-                fcntl.flock(descriptors[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
+                _lock(descriptors[-1])
                 reason = _foreign(descriptors[-1])
                 found += [Unreadable(path, reason)] if reason is not None else _read(path)
             except BadRecord as error:

@@ -28,6 +28,9 @@ MOST_NESTED = 100
 
 _LEAST_READ_BYTES = 1 << 16
 _VARIABLE = "SPLITBRAIN_MAX_RECORD_BYTES"
+# Only Windows has O_BINARY, and it has neither O_NONBLOCK nor O_NOFOLLOW.
+_READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0) | getattr(os, "O_NONBLOCK", 0)
+_NO_FOLLOW = getattr(os, "O_NOFOLLOW", 0)
 
 WORD: Final = r"\A[A-Za-z0-9][A-Za-z0-9_.+-]{0,127}\Z"
 Word = Annotated[str, msgspec.Meta(pattern=WORD)]
@@ -78,9 +81,10 @@ def read(path: Path, *, most: int | None = None, follow: bool = False) -> bytes:
     Symbolic links are refused, since no run creates any; `follow` is for paths that the user has named.
     """
     limit = _limit() if most is None else most
-    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW)
+    if not follow and not _NO_FOLLOW and (reason := _is_link(path)):
+        raise BadRecord(path, reason)
     try:
-        descriptor = os.open(path, flags)
+        descriptor = os.open(path, _READ_FLAGS | (0 if follow else _NO_FOLLOW))
     except (FileNotFoundError, NotADirectoryError):
         raise Absent(path, "No such file or directory") from None
     except OSError as error:

@@ -197,6 +197,8 @@ def _check_all(requests: Sequence[FileCheck]) -> list[Checked]:
     """Return the results in the order of the requests. Raises if a single file cannot be checked."""
     if len(requests) == 1:
         return [_check(requests[0])]
+    if not hasattr(os, "fork"):  # as on Windows
+        return [_check_of_many(request) for request in requests]
     smallest_first = sorted(requests, key=lambda request: _size(request.path))
     results: dict[Path, Checked] = {}
     rest = smallest_first
@@ -217,9 +219,12 @@ def _checked_in_processes(requests: Sequence[FileCheck]) -> dict[Path, Checked]:
     """Return the results, without those of files whose process was killed."""
     from concurrent.futures import Future, ProcessPoolExecutor  # here, since a single file does without
     from concurrent.futures.process import BrokenProcessPool
+    from multiprocessing import get_context
 
+    # Forking is not the default on macOS or since Python 3.14, but only a fork inherits pipes such as `<(command)`.
+    context, workers = get_context("fork"), min(len(requests), os.cpu_count() or 1)
     futures: dict[Path, Future[Checked]] = {}
-    with ProcessPoolExecutor(min(len(requests), os.cpu_count() or 1)) as pool, suppress(BrokenProcessPool):
+    with ProcessPoolExecutor(workers, context) as pool, suppress(BrokenProcessPool):
         for request in requests:
             futures[request.path] = pool.submit(_check_of_many, request)
     return {path: future.result() for path, future in futures.items() if future.exception() is None}

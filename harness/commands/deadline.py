@@ -1,11 +1,13 @@
 """Call a function in a process that the kernel ends at a deadline, whatever it is doing then.
 
-Searches read the clock themselves. A long sort, a compiler or a pipe that nobody writes to does not.
+Searches read the clock themselves. A long sort, a compiler or a pipe that nobody writes to does not. Windows cannot
+fork, so there the function runs in a thread that is abandoned at the deadline.
 """
 
 import os
 import pickle
 import signal
+import threading
 import traceback
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
@@ -23,6 +25,8 @@ class KilledError(Exception):
 
 def within(seconds: float, function: Callable[[], Answer]) -> Answer:
     """Return or raise what the function does. Raises KilledError."""
+    if not hasattr(os, "fork"):
+        return _within_thread(seconds, function)
     reading, writing = os.pipe()
     child = os.fork()
     if not child:
@@ -43,6 +47,25 @@ def within(seconds: float, function: Callable[[], Answer]) -> Answer:
     if isinstance(answer, Exception):
         raise answer
     return answer
+
+
+def _within_thread(seconds: float, function: Callable[[], Answer]) -> Answer:
+    from concurrent.futures import Future
+
+    outcome: Future[Answer] = Future()
+
+    def call() -> None:
+        try:
+            outcome.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - raised again in the caller
+            outcome.set_exception(error)
+
+    thread = threading.Thread(target=call, daemon=True)
+    thread.start()
+    thread.join(min(seconds, threading.TIMEOUT_MAX))
+    if not outcome.done():
+        raise KilledError(is_late=True)
+    return outcome.result()
 
 
 def _answer(seconds: float, function: Callable[[], object], writing: int) -> NoReturn:

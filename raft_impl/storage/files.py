@@ -4,7 +4,6 @@
 What was written survives the death of the process; only what was synced survives a loss of power.
 """
 
-import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -79,6 +78,8 @@ class DirectoryFiles:
     """
 
     def __init__(self, path: Path) -> None:
+        import fcntl  # here, because simulations import this module and Windows has no fcntl
+
         self._path = path
         path.mkdir(parents=True, exist_ok=True)
         self._descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
