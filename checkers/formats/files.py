@@ -8,6 +8,7 @@ import io
 import os
 import select
 import stat
+import sys
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -124,7 +125,8 @@ class _PipeReader(io.RawIOBase):
         given = source == STANDARD_INPUT
         self._file = io.FileIO(0 if given else str(path), closefd=not given)
         self._source, self._meter, self._taken = source, meter, 0
-        self._may_wait = not stat.S_ISREG(os.fstat(self._file.fileno()).st_mode)
+        # On Windows, `select` accepts only sockets.
+        self._may_wait = sys.platform != "win32" and not stat.S_ISREG(os.fstat(self._file.fileno()).st_mode)
 
     def readable(self) -> bool:
         return True
@@ -141,7 +143,8 @@ class _PipeReader(io.RawIOBase):
         return count
 
     def close(self) -> None:
-        self._file.close()
+        if hasattr(self, "_file"):  # the finalizer also calls this after the file could not be opened
+            self._file.close()
         super().close()
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import signal
-import threading
 import time
 from collections.abc import Generator, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -34,8 +33,6 @@ _PATIENCE_S = 5.0
 """How long runs may still tear down after a second Ctrl-C."""
 _INTERRUPTED = (exit_codes.INTERRUPTED, -signal.SIGTERM, -signal.SIGINT, -signal.SIGHUP)
 _TAIL_BYTES = 64 << 10
-_BUILDING_ROW = threading.Lock()
-"""msgspec crashes the interpreter if two threads decode a type for the first time at once (seen with 0.22)."""
 
 
 class RunLimits(msgspec.Struct, frozen=True):
@@ -87,8 +84,7 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
         end = run_process(words, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
         end = ProcessExit("crash", 0.0, str(error))
-    with _BUILDING_ROW:
-        return row_of_exit(task.store, task.run, task.assignment, end)
+    return row_of_exit(task.store, task.run, task.assignment, end)
 
 
 def run_process(

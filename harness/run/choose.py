@@ -13,7 +13,7 @@ from splitbrain.harness import ledger
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.errors import UsageError
+from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
@@ -43,6 +43,10 @@ def unavailable(environment: type[Environment]) -> str | None:
 def choose(name: str) -> tuple[str, str]:
     """Return the environment to use and why. Raises `UsageError` if this machine cannot run the one named."""
     require_known(name)
+    if name != SimEnvironment.name and (reason := needs_linux()):  # the others cannot even be imported
+        if name == AUTO:
+            return SimEnvironment.name, f"every other environment {reason}"
+        raise UsageError(f"--env {name}: {reason}")
     if name != AUTO:
         reason = unavailable(ENVIRONMENTS[name])
         if reason is not None:

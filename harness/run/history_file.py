@@ -76,7 +76,8 @@ class HistoryFile:
         lines = self._encode_lines(self._unwritten)
         try:
             # At its place: Ctrl-C may come before the next line of code, and then the same is written once more.
-            written = os.pwrite(self._file.fileno(), lines, self._size)
+            self._file.seek(self._size)  # Windows has no os.pwrite
+            written = os.write(self._file.fileno(), lines)
             if written != len(lines):
                 raise OSError(0, "no space left for an event")
         except OSError as error:

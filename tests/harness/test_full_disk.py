@@ -56,11 +56,11 @@ def test_a_history_has_no_gap_where_the_disk_was_full_for_a_while(tmp_path: Path
 def test_an_event_is_written_once_although_ctrl_c_comes_during_the_write(tmp_path, monkeypatch):
     def write_and_be_interrupted(*arguments):
         monkeypatch.undo()
-        os.pwrite(*arguments)
+        os.write(*arguments)
         raise KeyboardInterrupt
 
     recorder = HistoryFile(tmp_path / "history.jsonl")
-    monkeypatch.setattr(os, "pwrite", write_and_be_interrupted)
+    monkeypatch.setattr(os, "write", write_and_be_interrupted)
     event = Event(index=0, time=0, type="invoke", process=0, f="read", key=1, value=None)
     with pytest.raises(KeyboardInterrupt):
         recorder.record(event)
