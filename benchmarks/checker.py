@@ -45,7 +45,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.engines import KeyDecisions
+from splitbrain.checkers.engines import KeyDecisions, decide
 from splitbrain.checkers.engines import register as unique_register
 from splitbrain.checkers.engines.decision import Answer
 from splitbrain.checkers.engines.search.shared_graphs import forget
@@ -214,7 +214,7 @@ def alone(histories: Iterable[tuple[str, History, str]], initial: int | None = N
 
 def measured(name: str, history: History, model_name: str, initial: int | None) -> Row:
     model, row = models.get(model_name, initial), Row(name=name)
-    compiled()
+    decide(history, model, "search", Meter(Budget(steps=1000)), load=True)  # short histories do not wait for numba
     proved(history, model)  # loads all code that it takes, and warms the history
     _, row["seconds warm"] = repeated(decided, lambda: history, model)
     row["verdict"], row["seconds"] = repeated(decided, partial(cold, history), model)

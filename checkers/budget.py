@@ -36,6 +36,28 @@ class Budget(msgspec.Struct, frozen=True, kw_only=True):
     bytes: int | None = None
 
 
+class PausableClock:
+    """A clock that stands still while the check waits for the compiler, which only the first check has to do."""
+
+    def __init__(self, clock: Clock = MONOTONIC) -> None:
+        self._clock = clock
+        self._pauses = 0  # they nest, since compiling a function compiles those that it calls
+        self._paused_at = self._paused_for = 0.0
+
+    def __call__(self) -> float:
+        return (self._paused_at if self._pauses else self._clock()) - self._paused_for
+
+    def pause(self) -> None:
+        if not self._pauses:
+            self._paused_at = self._clock()
+        self._pauses += 1
+
+    def resume(self) -> None:
+        self._pauses -= 1
+        if not self._pauses:
+            self._paused_for += self._clock() - self._paused_at
+
+
 class Meter:
     """Counts work against a budget. Once a limit is exceeded, `exhausted` says which, and stays set."""
 
@@ -138,6 +160,18 @@ def paced_by(meter: Meter) -> Iterator[None]:
         yield
     finally:
         _pacing.reset(before)
+
+
+def pause_clock() -> None:
+    """Stop the clock of the check in this thread, if it is pausable. That of a hard deadline is not."""
+    if (meter := _pacing.get()) is not None and isinstance(meter.clock, PausableClock):
+        meter.clock.pause()
+
+
+def resume_clock() -> None:
+    """Undo `pause_clock`."""
+    if (meter := _pacing.get()) is not None and isinstance(meter.clock, PausableClock):
+        meter.clock.resume()
 
 
 def paced(items: Iterable[Item]) -> Iterator[Item]:

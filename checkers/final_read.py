@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError, paced_by
+from splitbrain.checkers.budget import Budget, Meter, PausableClock, SpentError, paced_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizable import check, interrupted
@@ -43,7 +43,7 @@ def check_with_final_read(
     With `ignore_earlier`, earlier reads may be out of date, as Jepsen's `set` and `total-queue` allow. They still count
     if no order of the updates could have led to what they returned.
     """
-    meter = Meter(budget)
+    meter = Meter(budget, PausableClock())
     try:
         with paced_by(meter):
             kept = _without_earlier(history, model, final) if ignore_earlier else history

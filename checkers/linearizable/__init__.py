@@ -14,7 +14,7 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.checkers import models
-from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter, SpentError, paced, paced_by
+from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter, PausableClock, SpentError, paced, paced_by
 from splitbrain.checkers.engines import ENGINES, KeyDecisions, decide, relevant
 from splitbrain.checkers.engines.decision import PUT_AND_TAKE, Answer, Decision
 from splitbrain.checkers.engines.replay import UNFINISHED, replay, replays_in_columns
@@ -54,8 +54,9 @@ def check(
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
     Keys are checked separately if the model allows it, the smallest first. The first violation ends the check unless
-    `all_keys`. The budget applies to the whole check. A `meter` that is already running replaces budget and clock, so
-    that reading the history counts as well. Events are ordered as by `History.of_events`.
+    `all_keys`. The budget applies to the whole check, except for the time that numba takes to compile. A `meter` that
+    is already running replaces budget and clock, so that reading the history counts as well. Events are ordered as by
+    `History.of_events`.
 
     Transactions of `list-append` and `rw-register` are judged by an `isolation` level, by default strict-serializable.
 
@@ -66,7 +67,7 @@ def check(
     model = models.get(model) if isinstance(model, str) else model
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a Model of your own")
-    meter = meter or Meter(budget, clock)
+    meter = meter or Meter(budget, PausableClock(clock))
     try:
         with paced_by(meter):
             history = _as_history(history)
@@ -177,7 +178,7 @@ def check_versions(
 
     Only what contradicts both is a violation.
     """
-    meter = meter or Meter(budget)
+    meter = meter or Meter(budget, PausableClock())
     counting, growing = models.versioned_register(initial), models.revision_register(initial)
     result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter)
     if result.verdict is not Verdict.INVALID:

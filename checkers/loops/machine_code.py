@@ -9,7 +9,7 @@ import os
 import sys
 from array import array
 from collections.abc import Callable, MutableSequence
-from functools import cache
+from functools import cache, cached_property
 from itertools import accumulate
 from operator import mul
 from pathlib import Path
@@ -18,7 +18,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import numba
 import numpy as np
+from numba.core import event
 
+from splitbrain.checkers.budget import pause_clock, resume_clock
 from splitbrain.checkers.loops import (
     Functions,
     Loop,
@@ -56,6 +58,22 @@ SEARCH = (search_arrays, vectors, programs, text_trie, transitions, dominance, k
 CALLED = {"fill_in", "run_in", "insert"}  # from Python
 
 Jit = Callable[[Any], Any]
+
+
+class _CompilerWait(event.Listener):
+    """Keeps compilation out of the time budget.
+
+    numba holds its compiler lock to compile and to load cached code, and reports it in the thread that asks for it.
+    """
+
+    def on_start(self, event: object) -> None:
+        pause_clock()
+
+    def on_end(self, event: object) -> None:
+        resume_clock()
+
+
+event.register("numba:compiler_lock", _CompilerWait())  # type: ignore[no-untyped-call]
 
 
 @numba.njit(inline="always")
@@ -117,8 +135,13 @@ class Compiled(Loops):
     @property
     def has_search(self) -> bool:
         run: Any = self.search["run_in"]
-        if run.signatures or run.stats.cache_path is None:
-            return bool(run.signatures)
+        return bool(run.signatures) or self._has_search_on_disk
+
+    @cached_property
+    def _has_search_on_disk(self) -> bool:
+        run: Any = self.search["run_in"]
+        if run.stats.cache_path is None:
+            return False
         changed = os.path.getmtime(run.py_func.__code__.co_filename)
         return any(code.stat().st_mtime >= changed for code in Path(run.stats.cache_path).glob("*.run_in-*.nbc"))
 

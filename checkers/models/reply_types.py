@@ -1,26 +1,34 @@
-"""Replies of a type that a built-in model cannot have, such as the text "1" where the number 1 was written.
+"""Replies of a type that a built-in model cannot have, such as the text "1" where only numbers were written.
 
-They show how a client recorded its replies, and nothing about the system. No order allows them, so they are looked for
-only in the window of a violation.
+If other replies to the same operation have the right type, the client records them correctly, so the system returned
+corrupt data. If none has, the client is more likely at fault, and the replies say nothing about the system.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property
 from numbers import Number
+from re import fullmatch
+from typing import NamedTuple
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
-from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history import NEVER, History, Key, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.values import Boolean
 from splitbrain.checkers.history.wording import UPDATES, shown
-from splitbrain.checkers.models.hints import elements
-from splitbrain.checkers.models.model import Model
-from splitbrain.checkers.models.multi_register import steps
+from splitbrain.checkers.models.model import Model, ModelError
+from splitbrain.checkers.models.multi_register import are_pairs, steps
+from splitbrain.checkers.models.queues import initial_values
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name, is_transactional, parsed
 
 NULL, NUMBER, TEXT, BYTES, LIST, MAP = "null", "a number", "text", "bytes", "a list", "a map"
 TYPES: tuple[tuple[tuple[type, ...], str], ...] = (
     ((type(None),), NULL),
-    ((Number, Boolean), NUMBER),
+    ((str,), TEXT),
+    ((int, Number, Boolean), NUMBER),
     ((bytes,), BYTES),
     ((tuple, frozenset), LIST),
     ((Mapping,), MAP),
@@ -32,10 +40,162 @@ RESULTS = {
     ("set", "contains"): (NUMBER,),
     ("lock", "acquire"): (NUMBER, NULL, TEXT),
     ("bank", "read"): (MAP, LIST),
+    ("multi-register", "read"): (MAP, LIST),
+    ("multi-register", "txn"): (LIST, NULL),
 }
 """The results that do not depend on what was written, by model and operation."""
 DATATYPES = {"remove": "set", "add": "counter", "transfer": "bank", "txn": "multi-register", "acquire": "lock"}
 ADVICE = "convert it where it is recorded, and record errors as fail or info"
+NUMERAL = r"-?\d+(\.\d+)?"
+
+
+class Field(NamedTuple):
+    """A part of the replies to operation `f`, and the types that it can have. Without any, it has a written type."""
+
+    f: str
+    types: tuple[str, ...] = ()
+
+
+class MistypedReply(NamedTuple):
+    """An operation, the value in its reply that has the wrong type, and a clause that says what is wrong with it."""
+
+    operation: Operation
+    value: object
+    problem: str
+    is_corrupt: bool
+
+    def question(self, history: History) -> str:
+        return f"{history.where(self.operation)}: {did(self.operation)}, but {self.problem}; {ADVICE}"
+
+
+class _Evidence(Struct):
+    """What the whole history says about the client."""
+
+    written: dict[str, object] = {}  # by spelling
+    well_typed: dict[Field, set[object]] = {}  # without null and empty collections
+    first_return: dict[tuple[Field, Key], int] = {}  # of such a reply
+    has_match: bool = False  # whether a `cas` or `contains` has found a value equal to its argument
+
+
+class ReplySurvey:
+    """The types in a whole history, whatever its initial state. Reads only as much of it as is needed."""
+
+    def __init__(self, history: History, model: Model) -> None:
+        self._history, self.datatype = history, _datatype(model)
+        self._written_types: set[str] = set()
+        self._unread = iter(history.operations)
+
+    def is_written(self, name: str) -> bool:
+        """Return whether any written value has that type."""
+        while name not in self._written_types and (operation := next(self._unread, None)) is not None:
+            self._written_types.update(map(type_of, _written(operation, self.datatype)))
+        return name in self._written_types
+
+    @cached_property
+    def evidence(self) -> _Evidence:
+        evidence = _Evidence(well_typed=defaultdict(set))
+        for operation in self._history:
+            for value in _written(operation, self.datatype):
+                evidence.written.setdefault(_spelled(value), value)
+            evidence.has_match |= _compared(operation) is True
+            for field, values in _fields(operation, self.datatype):
+                if well_typed := [value for value in values if self._shows_type(field, value)]:
+                    evidence.well_typed[field].update(well_typed)
+                    first = evidence.first_return.get((field, operation.key), NEVER)
+                    evidence.first_return[field, operation.key] = min(first, operation.return_rank)
+        return evidence
+
+    def _shows_type(self, field: Field, value: object) -> bool:
+        if _is_missing(field.f, value) or (field.types and isinstance(value, Collection) and not value):
+            return False
+        return type_of(value) in field.types if field.types else self.is_written(type_of(value))
+
+
+class ReplyTypes:
+    """Finds the mistyped replies of operations, for a built-in model."""
+
+    def __init__(self, survey: ReplySurvey, model: Model) -> None:
+        self._survey, self._model = survey, model
+        self._initial = frozenset(_initial(model, survey.datatype))
+        self._initial_types = set(map(type_of, self._initial))
+
+    def mistyped(self, operations: Iterable[Operation]) -> Iterator[MistypedReply]:
+        """Yield one mistyped value of each operation that has any."""
+        for operation in operations:
+            if (wrong := next(self._wrong_values(operation), None)) and self._model.is_relevant(operation):
+                field, value = wrong
+                problem = self._problem(field, value)
+                yield MistypedReply(operation, value, problem, self._is_corrupt(operation, field, value))
+
+    def _wrong_values(self, operation: Operation) -> Iterator[tuple[Field, object]]:
+        for field, values in _fields(operation, self._survey.datatype):
+            yield from ((field, value) for value in values if self._is_wrong(field, value))
+
+    def _is_wrong(self, field: Field, value: object) -> bool:
+        name = type_of(value)
+        if field.types:
+            return name not in field.types
+        if _is_missing(field.f, value) or name in self._initial_types or self._survey.is_written(name):
+            return False
+        return bool(self._survey.evidence.written)
+
+    def _problem(self, field: Field, value: object) -> str:
+        if field.types:
+            expected = "true or false" if field.f in ("contains", "acquire") else field.types[0]
+            return f"{shown(value)} is {type_of(value)}, where model {self._model.name} has {expected}"
+        written = self._survey.evidence.written
+        if (twin := written.get(_spelled(value))) is not None:
+            return f"{shown(twin)} was written as {type_of(twin)} and read as {type_of(value)}"
+        example = next(iter(written.values()))
+        return f"{shown(value)} is {type_of(value)}, unlike all that was written, such as {shown(example)}"
+
+    def _is_corrupt(self, operation: Operation, field: Field, value: object) -> bool:
+        """Return whether other replies show that the client records this field in the right type."""
+        evidence, datatype = self._survey.evidence, self._survey.datatype
+        is_numeral = fullmatch(NUMERAL, _spelled(value)) is not None
+        if datatype == "lock" or (datatype == "bank" and is_numeral):  # refusals and decimals have many spellings
+            return False
+        if value is None:  # which may be how the client says that the object does not exist yet
+            return field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank
+        if (datatype, field.f) == ("set", "read") and self._survey.is_written(type_of(value)):
+            return False  # the model accepts a single element in place of a list
+        # A client that converts nothing may still return a default of the right type, as in `get(key) or 0`.
+        defaults = self._initial if is_numeral or _spelled(value) in evidence.written else ()
+        return any(other not in defaults for other in evidence.well_typed.get(field, ()))
+
+    def without_mistyped(self, history: History, replies: Collection[MistypedReply]) -> History:
+        """Return the history in which these replies constrain nothing, so that any violation is independent of them.
+
+        A client or store that converts values also compares them wrongly. So failed comparisons are left out as well,
+        unless one has succeeded or all these replies are corrupt.
+        """
+        ranks = {reply.operation.call_rank for reply in replies}
+        trusts_comparisons = self._survey.evidence.has_match or all(reply.is_corrupt for reply in replies)
+        operations = [
+            self._without_reply(operation)
+            if operation.call_rank in ranks or (not trusts_comparisons and _compared(operation) is False)
+            else operation
+            for operation in history
+        ]
+        return History(operations, history.source, note=history.note)
+
+    def _without_reply(self, operation: Operation) -> Operation:
+        datatype, result = self._survey.datatype, operation.result
+        if operation.f == "cas":
+            return replace(operation, actual=UNSET, error=None)
+        if datatype == "counter" and operation.f == "add":
+            return replace(operation, result=None)
+        if datatype == "multi-register" and operation.f == "read" and are_pairs(result):
+            pairs = ((step.name, step.value) for step in steps(operation))
+            return replace(operation, result=tuple(pair for pair in pairs if self._fits(operation, pair)))
+        if datatype in (LIST_APPEND, RW_REGISTER, "multi-register") and operation.f != "read":
+            kept = (step if self._fits(operation, step) else step[:2] for step in result)
+            return replace(operation, result=tuple(kept) if isinstance(result, tuple) else None)
+        return replace(operation, status="info", result=None, version=None, return_time=None, return_rank=NEVER)
+
+    def _fits(self, operation: Operation, step: object) -> bool:
+        """Return whether one step of a transaction has the right types."""
+        return not any(self._wrong_values(replace(operation, value=(step,), result=(step,))))
 
 
 def type_of(value: object) -> str:
@@ -47,79 +207,87 @@ def type_of(value: object) -> str:
 
 def _datatype(model: Model) -> str:
     """Return what a built-in model is, even if a user has given it another name."""
+    if is_transactional(model):
+        return built_in_name(model)
     return next((name for f, name in DATATYPES.items() if f in model.operations), model.name)
-
-
-def mistyped(window: Iterable[Operation], history: History, model: Model) -> str:
-    """Return what is wrong with the type of a reply in the window, or ""."""
-    for one in window:
-        if one.returned and (problem := _unexpected(one, model) or _unlike_updates(one, history, model)):
-            return f"{history.where(one)}: {did(one)}, but {problem}; {ADVICE}"
-    return ""
-
-
-def _unexpected(one: Operation, model: Model) -> str:
-    allowed = RESULTS.get((_datatype(model), one.f))
-    if one.status != "ok" or allowed is None or one.echoed or type_of(one.result) in allowed:
-        return ""
-    expected = "true or false" if one.f in ("contains", "acquire") else allowed[0]
-    return f"that is {type_of(one.result)}, where model {model.name} has {expected}"
-
-
-def _unlike_updates(one: Operation, history: History, model: Model) -> str:
-    """Return how the operation saw a value of a type that no update has, or ""."""
-    missing = (None, "") if one.f == "get" else (None,)
-    odd = {type_of(value): value for value in _seen(one, model) if value not in missing}
-    for value in _initial(model):
-        odd.pop(type_of(value), None)
-    written: object = None
-    for value in (
-        (value for other in history for value in _written(other, model) if value not in missing) if odd else ()
-    ):
-        odd.pop(type_of(value), None)
-        if not odd:
-            break
-        if written is None or any(_spelled(value) == _spelled(seen) for seen in odd.values()):
-            written = value
-    if written is None or not odd:
-        return ""
-    kind, seen = odd.popitem()
-    if _spelled(written) == _spelled(seen):
-        return f"{shown(written)} was written as {type_of(written)} and read as {kind}"
-    return f"{shown(seen)} is {kind}, unlike all that was written, such as {shown(written)}"
 
 
 def _spelled(value: object) -> str:
     return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
-def _initial(model: Model) -> Iterable[object]:
-    """Return the initial state and all values in it, other than what stands for none and counts."""
+def _is_missing(f: str, value: object) -> bool:
+    return value is None or (value == "" and f in ("get", "put", "append"))
+
+
+def _compared(operation: Operation) -> bool | None:
+    """Return whether a `cas` or `contains` found the non-null value that it looked for; None for other operations."""
+    if operation.f == "contains" and operation.status == "ok":
+        return bool(operation.result)
+    if operation.f == "cas" and operation.returned and isinstance(operation.value, tuple):
+        return None if None in operation.value[:1] else operation.status == "ok"
+    return None
+
+
+def _initial(model: Model, datatype: str) -> Iterable[object]:
+    """Return the values in the initial state."""
     state = model.initial
-    if model.single_value or not isinstance(state, tuple | frozenset):
+    if "get" in model.operations:
+        state = state if model.projections is None else model.projections.model(None).initial
         return () if state == "" else (state,)
+    if model.operations & {"dequeue", "pop"}:
+        return initial_values(model)
+    if model.single_value or not isinstance(state, tuple | frozenset):
+        return (state,)
     if "cas" in model.operations:  # a value and its version
         return [*state][:1]
-    if _datatype(model) == "multi-register":
-        return dict(state).values()
-    return state if _datatype(model) in ("set", "queue", "stack") else ()
+    if datatype == LIST_APPEND:
+        return [element for elements in dict(state).values() for element in elements]
+    return dict(state).values() if datatype in ("multi-register", RW_REGISTER) else state
 
 
-def _seen(one: Operation, model: Model) -> Iterable[object]:
-    """Return the values that an operation found, which others must have put there."""
-    if one.status != "ok":
-        return () if one.actual is UNSET else (one.actual,)
-    if _datatype(model) == "multi-register":
-        return [step.value for step in steps(one) if not step.writes and step.value is not UNSET]
-    if one.f not in ("read", "get", "dequeue", "pop") or _datatype(model) in ("counter", "bank"):
-        return ()
-    return sorted(elements(one.result), key=repr) if _datatype(model) == "set" else (one.result,)
+def _fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, Iterable[object]]]:
+    """Yield the parts of a reply that have a type, and the values in each."""
+    f, result = operation.f, operation.result
+    if operation.status != "ok":
+        if f == "cas" and operation.returned and operation.actual is not UNSET:
+            yield Field(f), (operation.actual,)
+        return
+    if (datatype, f) in RESULTS and not operation.echoed:
+        yield Field(f, RESULTS[datatype, f]), (result,)
+    if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
+        values = _step_values(operation, datatype, writes=False)
+        if datatype == LIST_APPEND:
+            yield Field(f, (LIST, NULL)), values
+            values = [element for value in values if isinstance(value, tuple) for element in value]
+        yield Field(f), values
+    elif datatype == "bank" and f == "read" and type_of(result) in (MAP, LIST):
+        balances = dict(result).values() if are_pairs(result) else result
+        yield Field(f, (NUMBER, NULL)), balances
+    elif datatype == "set" and f == "read" and type_of(result) == LIST:
+        yield Field(f), result if isinstance(result, tuple) else sorted(result, key=repr)
+    elif f in ("read", "get", "dequeue", "pop") and (datatype, f) not in RESULTS:
+        yield Field(f), (result,)
 
 
-def _written(one: Operation, model: Model) -> Iterator[object]:
-    if _datatype(model) == "multi-register":
-        yield from (step.value for step in (steps(one) if one.status != "fail" else ()) if step.writes)
-    elif one.f == "cas":
-        yield one.value[1]
-    elif one.f in UPDATES:
-        yield str(one.value) if one.f == "append" else one.value
+def _written(operation: Operation, datatype: str) -> list[object]:
+    """Return the values that an operation writes, or tries to write."""
+    values: Iterable[object] = ()
+    if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
+        values = _step_values(operation, datatype, writes=True)
+    elif operation.f == "cas" and isinstance(operation.value, tuple):
+        values = operation.value[1:2]
+    elif operation.f in UPDATES:
+        values = (str(operation.value) if operation.f == "append" else operation.value,)
+    return [value for value in values if not _is_missing(operation.f, value)]
+
+
+def _step_values(operation: Operation, datatype: str, writes: bool) -> list[object]:
+    """Return what a transaction wrote, or what it read. A malformed one has neither; its model reports it."""
+    with suppress(ModelError):
+        if datatype == "multi-register":
+            return [step.value for step in steps(operation) if step.writes == writes and step.value is not UNSET]
+        recorded = operation.value if operation.status != "ok" or operation.result is None else operation.result
+        known = (step for step in parsed(recorded, datatype == LIST_APPEND) if step.value is not UNSET)
+        return [step.value for step in known if (step.action != "r") == writes]
+    return []

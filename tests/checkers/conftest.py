@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.checkers import Budget, History, Operation, models
+from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.engines import decide
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import compiled, interpreted
 
@@ -26,6 +29,14 @@ def loops(request: pytest.FixtureRequest) -> Loops:
     if request.param == "interpreted":
         return interpreted()
     pytest.importorskip("numba", reason="the compiled loops need numba")
+    request.getfixturevalue("compiled_search")
     loops = compiled()
     assert loops is not None
     return loops
+
+
+@pytest.fixture(scope="session")
+def compiled_search() -> None:
+    """Compile the search if numba is installed. Short histories use compiled loops only once that is done."""
+    history = History.of_operations([Operation(f="acquire", call_time=0, return_time=1)])
+    decide(history, models.mutex(), "search", Meter(Budget()), load=True)

@@ -10,7 +10,6 @@ from splitbrain.checkers import Budget, History, Model, Operation, Verdict, chec
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.engines import decide
 from splitbrain.checkers.engines.decision import Answer
-from splitbrain.checkers.loops.compiled import compiled
 
 
 def splits(numbers: list[int], bins: list[int]) -> bool:
@@ -122,10 +121,10 @@ def explosive(count: int, reads: int = 0) -> list[Operation]:
     return [*adds, first, *peace]
 
 
+@pytest.mark.usefixtures("compiled_search")
 def test_an_explosion_ends_within_its_budget_of_memory() -> None:
     limit = 4_000_000
     history = History.of_operations(explosive(30))
-    compiled()
     check(history, "counter", budget=Budget(bytes=limit))  # what it loads is not the search's
     tracemalloc.start()
     result = check(history, "counter", budget=Budget(bytes=limit))

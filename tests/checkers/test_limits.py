@@ -15,7 +15,6 @@ from splitbrain.checkers.engines.decision import Answer
 from splitbrain.checkers.engines.reference import precedence, search
 from splitbrain.checkers.fates import unfinished
 from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.loops.compiled import compiled
 from sweeps import sweep
 
 
@@ -131,10 +130,10 @@ def many_states() -> History:
         (many_states, models.get("queue"), "reference"),
     ],
 )
+@pytest.mark.usefixtures("compiled_search")
 def test_memory_is_counted_before_it_is_taken(made: Callable[[], History], model: Model, engine: str) -> None:
     limit = 10_000_000
     history = made()
-    compiled()
     small = History.of_operations([*history.operations[:20], *history.operations[-20:]])
     decide(small, model, engine, Meter(Budget(steps=3000)))  # loading the loops is not the search's
     tracemalloc.start()

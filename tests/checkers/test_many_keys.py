@@ -14,6 +14,7 @@ from splitbrain.checkers.engines.replay import replay, replays_in_columns
 from splitbrain.checkers.linearizable import many_keys
 
 pytest.importorskip("numba", reason="only the compiled search takes all keys at once")
+pytestmark = pytest.mark.usefixtures("compiled_search")
 
 
 def is_deferred(result):
