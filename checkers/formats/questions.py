@@ -15,11 +15,13 @@ from splitbrain.checkers.formats.initial_value import InitialValue
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.order import Disorder, TimeOrder
 from splitbrain.checkers.history.wording import UPDATES, shown
-from splitbrain.checkers.linearizable import anything_completed, check, check_versions, merged
+from splitbrain.checkers.linearizable import anything_completed, check, check_versions
+from splitbrain.checkers.linearizable.results import merged
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.beginnings import MAY_BE_UNKNOWN, beginnings
 from splitbrain.checkers.models.multi_register import steps
 from splitbrain.checkers.models.replies import refusals_in, translated
+from splitbrain.checkers.models.reply_types import ReplySurvey
 from splitbrain.checkers.result import Result, Verdict, Violation
 
 AUTO = "auto"
@@ -113,12 +115,13 @@ class ModelCheck(Struct, frozen=True):
             return self._from(history, name, self.initial.of(name, self.reading))
         model, found = models.get(name), list[Judged]()
         given = {} if self.initial.is_unknown else self.initial.by_key(self.reading)
-        parts = [part for part in translated(history, model).by_key() if anything_completed(part, model)]
+        whole = translated(history, model)
+        parts, survey = [part for part in whole.by_key() if anything_completed(part, model)], ReplySurvey(whole, model)
         for part in parts:
             found.append(
-                self._from_any(part, name)
+                self._from_any(part, name, survey)
                 if self.initial.is_unknown
-                else self._from(part, name, given.get(part.columns.keys[0]))
+                else self._from(part, name, given.get(part.columns.keys[0]), survey)
             )
             if found[-1].result.verdict is Verdict.INVALID and not self.all_keys:
                 break
@@ -129,12 +132,12 @@ class ModelCheck(Struct, frozen=True):
             next((one.name for one in found if one.name != name), name), result, tuple(one.parts[0] for one in found)
         )
 
-    def _from_any(self, history: History, name: str) -> Judged:
+    def _from_any(self, history: History, name: str, survey: ReplySurvey) -> Judged:
         """Return the result for the initial value that explains most of the history of one key."""
         refuted: list[tuple[int, Judged]] = []
         undecided = None
         for initial in beginnings(history):
-            judged = self._from(history, name, initial)
+            judged = self._from(history, name, initial, survey)
             if judged.result.verdict is Verdict.VALID:
                 return judged
             if judged.result.violation is not None:
@@ -145,10 +148,12 @@ class ModelCheck(Struct, frozen=True):
             return undecided
         return max(refuted, key=lambda pair: pair[0])[1]
 
-    def _from(self, history: History, name: str, initial: object) -> Judged:
+    def _from(self, history: History, name: str, initial: object, survey: ReplySurvey | None = None) -> Judged:
         engine, all_keys, meter = self.engine, self.all_keys, self.meter
         if self.model == AUTO and not (self.counted or self.isolation) and _has_versions(history, name):
-            name, result = check_versions(history, initial, engine=engine, all_keys=all_keys, meter=meter)
+            name, result = check_versions(
+                history, initial, engine=engine, all_keys=all_keys, meter=meter, survey=survey
+            )
         else:
             result = check(
                 history,
@@ -157,6 +162,7 @@ class ModelCheck(Struct, frozen=True):
                 all_keys=all_keys,
                 meter=meter,
                 isolation=self.isolation,
+                survey=survey,
             )
         return Judged(name, result, ((result, models.get(name, initial)),))
 

@@ -24,18 +24,20 @@ from splitbrain.checkers.history.columns import LazyOperations, cached
 from splitbrain.checkers.history.operation import Event, HistoryError, Key, Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.checkers.history.times import TimeSpan
-from splitbrain.checkers.history.wording import listed, one_line, shown_key
-from splitbrain.checkers.linearizable.many_keys import ValidKeys, replayed_together
+from splitbrain.checkers.history.wording import listed
+from splitbrain.checkers.linearizable.many_keys import replayed_together
+from splitbrain.checkers.linearizable.mistyped import TypedCheck
+from splitbrain.checkers.linearizable.results import merged, refuted_reason
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.drains import DRAIN, ending_last, reordered
 from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
 from splitbrain.checkers.models.replies import translated
+from splitbrain.checkers.models.reply_types import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
-from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
+from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason
 
 IN_COLUMNS_FROM = 5_000  # operations of a witness
 MOST_PROBED = 5
-MOST_ASKED = 3  # keys in a row with replies of a wrong type, after which the others are taken to have them too
 WHOLE_STEPS, WHOLE_STEPS_MORE = 50_000, 10  # to check a history as a whole that was checked key by key; per operation
 IMPURE = "is its step pure, and does it read only the fields that `checkers.models.model` allows?"
 
@@ -50,6 +52,7 @@ def check(
     clock: Clock = MONOTONIC,
     meter: Meter | None = None,
     isolation: str | None = None,
+    survey: ReplySurvey | None = None,
 ) -> Result:
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
@@ -59,6 +62,9 @@ def check(
     `History.of_events`.
 
     Transactions of `list-append` and `rw-register` are judged by an `isolation` level, by default strict-serializable.
+
+    Whether a reply of the wrong type is corrupt depends on the other replies. To check a part of a history, pass the
+    `survey` of the whole.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """
@@ -71,7 +77,7 @@ def check(
     try:
         with paced_by(meter):
             history = _as_history(history)
-            return _by_model(history, model, engine, all_keys, meter, isolation)
+            return _by_model(history, model, engine, all_keys, meter, isolation, survey)
     except SpentError as spent:
         return interrupted(spent, len(history) if isinstance(history, History) else 0)
 
@@ -84,22 +90,32 @@ def interrupted(spent: SpentError, operations: int) -> Result:
 
 
 def _by_model(
-    history: History, model: Model, engine: str, all_keys: bool, meter: Meter, isolation: str | None
+    history: History,
+    model: Model,
+    engine: str,
+    all_keys: bool,
+    meter: Meter,
+    isolation: str | None,
+    survey: ReplySurvey | None,
 ) -> Result:
     """Return the result, with all that the kind of model asks for before and after the engines."""
     if has_isolation_levels(model) and engine == "auto":
-        from splitbrain.checkers.transactions.decide import check_isolation
-
-        return check_isolation(history, built_in_name(model), isolation, meter)
+        return _by_isolation(history, model, isolation, meter)
     if isolation is not None:
         what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
         raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
     if is_ours(model.step):
         history = translated(history, model)
-    model = guarded(model)
+    unguarded, model = model, guarded(model)
     _require_known(history, model)
     with mistakes_named(model, history):
-        result = _check(history, model, engine, all_keys, meter)
+        if isinstance(model.step, BuiltInStep):
+            types = ReplyTypes(survey or ReplySurvey(history, unguarded), model)
+            untyped = partial(_check, model=model, engine=engine, meter=meter)
+            typed = TypedCheck(history, model, types, meter, lambda part, every: untyped(part, all_keys=every))
+            result = typed.of_keys(all_keys)
+        else:
+            result = _check(history, model, engine, all_keys, meter)
         if isinstance(model.step, UserStep):
             with suppress(SpentError):  # the verdict stands without it
                 probe(model, history.columns.kinds, _states_met(result, model))
@@ -108,6 +124,14 @@ def _by_model(
         if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
             return _with_drains_in_order(result, history, model, engine, meter)
         return result
+
+
+def _by_isolation(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:
+    from splitbrain.checkers.transactions.decide import check_isolation
+
+    name, types = built_in_name(model), ReplyTypes(ReplySurvey(history, model), model)
+    typed = TypedCheck(history, model, types, meter, lambda part, _: check_isolation(part, name, isolation, meter))
+    return typed.of_transactions(isolation)
 
 
 def _with_drains_in_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
@@ -173,6 +197,7 @@ def check_versions(
     engine: str = "auto",
     all_keys: bool = False,
     meter: Meter | None = None,
+    survey: ReplySurvey | None = None,
 ) -> tuple[str, Result]:
     """Check registers whose versions may count updates or merely grow, and return the name of the model that decided.
 
@@ -180,10 +205,10 @@ def check_versions(
     """
     meter = meter or Meter(budget, PausableClock())
     counting, growing = models.versioned_register(initial), models.revision_register(initial)
-    result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter)
+    result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
     if result.verdict is not Verdict.INVALID:
         return counting.name, result
-    other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter)
+    other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
     with suppress(SpentError), paced_by(meter):
         if other.verdict is Verdict.INVALID and models.may_be_counts(history):
             return counting.name, result
@@ -233,8 +258,6 @@ def _check(history: History, model: Model, engine: str, all_keys: bool, meter: M
                 break
             if result.verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
                 break
-            if result.question and sum(bool(one.question) for one in results[-MOST_ASKED:]) == MOST_ASKED:
-                break
     except SpentError as spent:
         if not any(one.verdict is Verdict.INVALID for one in results):
             return interrupted(spent, len(history))
@@ -250,24 +273,9 @@ def _of_each_key(
         is_at_risk = decision.answer is Answer.REFUTED and meter.budget.seconds is not None
         meter.may_compile &= not is_at_risk  # neither a better window nor more keys are worth losing the verdict
         with paced_by(meter.with_grace() if is_at_risk else meter):
-            proved = _proved(part, decision, model, engine, meter, meter.steps - before, span)
-            result = _unless_mistyped(proved, history, model)
+            result = _proved(part, decision, model, engine, meter, meter.steps - before, span)
         yield result
         before = meter.steps
-
-
-def _unless_mistyped(result: Result, history: History, model: Model) -> Result:
-    """Return the result, but unknown if its violation rests on a reply of a type that the model cannot have."""
-    if result.violation is None or not isinstance(model.step, BuiltInStep):
-        return result
-    from splitbrain.checkers.models.reply_types import mistyped
-
-    question = mistyped(result.violation.window, history, model)
-    return (
-        replace(result, verdict=Verdict.UNKNOWN, reason=question, violation=None, question=question)
-        if question
-        else result
-    )
 
 
 def anything_completed(history: History, model: Model) -> bool:
@@ -318,7 +326,7 @@ def _proved(
             raise ModelError(f"model {model.name} accepts what it rejected when the {decision.engine} asked; {IMPURE}")
         lost = ", but the budget ran out before it was confirmed" if limited else ", which another search denies"
         return result(verdict=Verdict.UNKNOWN, reason=f"the {decision.engine} found a contradiction{lost}")
-    return result(verdict=Verdict.INVALID, reason=_refuted(violation), violation=violation)
+    return result(verdict=Verdict.INVALID, reason=refuted_reason(violation), violation=violation)
 
 
 def _explained(
@@ -336,11 +344,6 @@ def _explained(
         blocked = bisect_left(places, decision.blocked) if decision.blocked >= 0 else -1
         return explain(part, key, model, msgspec.structs.replace(decision, core=core, blocked=blocked), meter, span)
     return None
-
-
-def _refuted(violation: Violation, keys: str = "") -> str:
-    """Return the reason of an invalid result; `keys` says how many keys are."""
-    return f"not linearizable. {violation.statement}{keys}"
 
 
 def _replayed(
@@ -389,32 +392,3 @@ def _require_known(history: History, model: Model) -> None:
     for operation in alike:
         if operation.f == "cas" and not (isinstance(operation.value, tuple) and len(operation.value) == 2):
             raise ModelError(f"{history.where(operation)}: cas takes [old, new], not {operation.value!r}")
-
-
-def merged(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:
-    """Return one result for all keys, given those that follow the `first` ones."""
-    engines = {(result.engine, result.why) for result in results}
-    if first:
-        engines.add((first.decision.engine, first.decision.why))
-    count = len(results) + (first.count if first else 0)
-    verdict = merge(result.verdict for result in results)
-    worst = [result for result in results if result.verdict is verdict]
-    checked = f"{keys} keys" if count == keys else f"{count} checked keys, of {keys} in all"
-    if verdict is Verdict.VALID:
-        reason = valid_reason(len(history), keys)
-    elif worst[0].violation is not None:
-        reason = _refuted(worst[0].violation, f" {len(worst)} of {checked}.")
-    else:
-        reason = f"key {one_line(shown_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
-    whole = Result(
-        verdict=verdict,
-        reason=reason,
-        engine="+".join(sorted({engine for engine, _ in engines})),
-        why="; ".join(sorted(f"{engine}, since {why}" for engine, why in engines)),
-        operations=len(history),
-        steps=sum(result.steps for result in results),
-        violation=worst[0].violation,
-        keys=tuple(results),
-        question=next((result.question for result in worst if result.question), ""),
-    )
-    return whole._after_keys(first) if first else whole

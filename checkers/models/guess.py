@@ -10,9 +10,11 @@ from itertools import islice
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import Map
+from splitbrain.checkers.history.wording import LOOKS
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
 from splitbrain.checkers.models.replies import DELETES, token_of
+from splitbrain.checkers.models.reply_types import NULL, type_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 
 Kinds = Sequence[Operation]
@@ -49,6 +51,9 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
             f"no built-in model has all of {listed}; the Python API takes models of your own{_closest(names)}"
         )
     fitting = [model for model, fits in known if fits(kinds)]
+    if not fitting:
+        partly_fitting = [model for model, fits in known if any(map(fits, _by_result_type(kinds)))]
+        fitting = partly_fitting if len(partly_fitting) == 1 else []
     if len(fitting) == 1:
         every = operations.operations if isinstance(operations, History) else kinds
         return _register(every, shapes, counted) if fitting == ["register"] else fitting[0]
@@ -58,6 +63,13 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     raise ModelError(
         f"the values of {listed} do not fit {_listed(model for model, _ in known)}; {MODEL_HINT}{expected}"
     )
+
+
+def _by_result_type(kinds: Kinds) -> Iterator[Kinds]:
+    """Yield the operations with only the non-null results of one type at a time, since the others may be corrupt."""
+    types = [type_of(kind.result) if kind.status == "ok" and not kind.echoed else NULL for kind in kinds]
+    for wanted in sorted({name for kind, name in zip(kinds, types, strict=True) if kind.f in LOOKS} - {NULL}):
+        yield [kind for kind, name in zip(kinds, types, strict=True) if name in (wanted, NULL) or kind.f not in LOOKS]
 
 
 def _closest(names: set[str]) -> str:

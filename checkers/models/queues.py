@@ -55,6 +55,14 @@ def starts_empty(model: Model) -> bool:
     return model.initial == ((frozenset(), 0) if model.datatype == "unordered-queue" else ())
 
 
+def initial_values(model: Model) -> Sequence[State]:
+    """Return the values that any kind of queue or stack holds at first."""
+    state = model.initial
+    assert isinstance(state, tuple)
+    is_unordered = len(state) == 2 and isinstance(state[0], frozenset) and state[1] == 0
+    return [value for value, _ in state[0]] if is_unordered else state
+
+
 def merging_untaken(model: Model, operations: Sequence[Operation]) -> Model:
     """Return a model with the same verdict on these operations, which does not tell apart values that nobody got.
 

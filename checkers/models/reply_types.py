@@ -15,6 +15,7 @@ from typing import NamedTuple
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history import NEVER, History, Key, Operation
 from splitbrain.checkers.history.phrases import did
 from splitbrain.checkers.history.values import Boolean
@@ -22,7 +23,14 @@ from splitbrain.checkers.history.wording import UPDATES, shown
 from splitbrain.checkers.models.model import Model, ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, steps
 from splitbrain.checkers.models.queues import initial_values
-from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name, is_transactional, parsed
+from splitbrain.checkers.models.transactions import (
+    LIST_APPEND,
+    RW_REGISTER,
+    built_in_name,
+    is_transactional,
+    parsed,
+    recorded_steps,
+)
 
 NULL, NUMBER, TEXT, BYTES, LIST, MAP = "null", "a number", "text", "bytes", "a list", "a map"
 TYPES: tuple[tuple[tuple[type, ...], str], ...] = (
@@ -83,12 +91,16 @@ class ReplySurvey:
     def __init__(self, history: History, model: Model) -> None:
         self._history, self.datatype = history, _datatype(model)
         self._written_types: set[str] = set()
-        self._unread = iter(history.operations)
+        self._surveyed = 0  # operations whose written types are known
 
     def is_written(self, name: str) -> bool:
         """Return whether any written value has that type."""
-        while name not in self._written_types and (operation := next(self._unread, None)) is not None:
-            self._written_types.update(map(type_of, _written(operation, self.datatype)))
+        if name not in self._written_types:
+            for place in paced(range(self._surveyed, len(self._history))):
+                self._written_types.update(map(type_of, _written(self._history.operations[place], self.datatype)))
+                self._surveyed = place + 1
+                if name in self._written_types:
+                    break
         return name in self._written_types
 
     @cached_property
@@ -157,7 +169,7 @@ class ReplyTypes:
             return False
         if value is None:  # which may be how the client says that the object does not exist yet
             return field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank
-        if (datatype, field.f) == ("set", "read") and self._survey.is_written(type_of(value)):
+        if (datatype, field.f) == ("set", "read") and not self._is_wrong(Field(field.f), value):
             return False  # the model accepts a single element in place of a list
         # A client that converts nothing may still return a default of the right type, as in `get(key) or 0`.
         defaults = self._initial if is_numeral or _spelled(value) in evidence.written else ()
@@ -188,9 +200,13 @@ class ReplyTypes:
         if datatype == "multi-register" and operation.f == "read" and are_pairs(result):
             pairs = ((step.name, step.value) for step in steps(operation))
             return replace(operation, result=tuple(pair for pair in pairs if self._fits(operation, pair)))
-        if datatype in (LIST_APPEND, RW_REGISTER, "multi-register") and operation.f != "read":
-            kept = (step if self._fits(operation, step) else step[:2] for step in result)
-            return replace(operation, result=tuple(kept) if isinstance(result, tuple) else None)
+        if datatype in (LIST_APPEND, RW_REGISTER) or operation.f == "txn":
+            recorded = recorded_steps(operation)
+            if not isinstance(recorded, tuple):
+                return replace(operation, result=None)
+            return replace(
+                operation, result=tuple(step if self._fits(operation, step) else step[:2] for step in recorded)
+            )
         return replace(operation, status="info", result=None, version=None, return_time=None, return_rank=NEVER)
 
     def _fits(self, operation: Operation, step: object) -> bool:
@@ -287,7 +303,6 @@ def _step_values(operation: Operation, datatype: str, writes: bool) -> list[obje
     with suppress(ModelError):
         if datatype == "multi-register":
             return [step.value for step in steps(operation) if step.writes == writes and step.value is not UNSET]
-        recorded = operation.value if operation.status != "ok" or operation.result is None else operation.result
-        known = (step for step in parsed(recorded, datatype == LIST_APPEND) if step.value is not UNSET)
+        known = (step for step in parsed(recorded_steps(operation), datatype == LIST_APPEND) if step.value is not UNSET)
         return [step.value for step in known if (step.action != "r") == writes]
     return []

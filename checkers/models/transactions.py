@@ -43,8 +43,12 @@ def _require_empty(name: str, initial: object) -> None:
         raise ModelError(f"model {name} takes no initial value; begin the history with a transaction that writes it")
 
 
+def is_transactional(model: Model) -> bool:
+    return model.step in (_on_lists, _on_registers)
+
+
 def has_isolation_levels(model: Model) -> bool:
-    return model.step in (_on_lists, _on_registers) and not model.initial
+    return is_transactional(model) and not model.initial
 
 
 def built_in_name(model: Model) -> str:
@@ -68,14 +72,19 @@ def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     if asked is None and answered is None and operation.f != "txn":  # such as Jepsen's :init
         return []
     if operation.status != "ok":
-        steps = _parsed((answered or ()) if asked is None and operation.status == "fail" else asked, are_lists)
+        steps = parsed((answered or ()) if asked is None and operation.status == "fail" else asked, are_lists)
         return [step._replace(value=UNSET) if step.action == "r" else step for step in steps]
-    steps = _parsed(asked if answered is None else answered, are_lists)
+    steps = parsed(recorded_steps(operation), are_lists)
     if answered is None and any(step.action == "r" and step.value in (None, UNSET) for step in steps):
         raise ModelError("the transaction succeeded without a result; expected its steps, with what each read returned")
-    if asked is not None and _requested(_parsed(asked, are_lists)) != _requested(steps):
+    if asked is not None and _requested(parsed(asked, are_lists)) != _requested(steps):
         raise ModelError(f"{shown(asked)} was answered with {shown(answered)}; expected the same steps")
     return [_as_list(step) if step.action == "r" else step for step in steps] if are_lists else steps
+
+
+def recorded_steps(operation: Operation) -> object:
+    """Return the steps in the reply of a transaction, or those in its invocation if the reply has none."""
+    return operation.value if operation.status != "ok" or operation.result is None else operation.result
 
 
 def _action(step: object) -> str | None:
@@ -84,7 +93,8 @@ def _action(step: object) -> str | None:
     return _ACTIONS.get(str(step[0]).removeprefix(":"))
 
 
-def _parsed(steps: object, are_lists: bool) -> list[TransactionStep]:
+def parsed(steps: object, are_lists: bool) -> list[TransactionStep]:
+    """Return the steps of an invocation or a reply, whatever its reads returned. Raises ModelError."""
     write = "append" if are_lists else "w"
     if not isinstance(steps, tuple):
         raise ModelError(f'{shown(steps)} is no transaction; expected steps: [["r", key, null], ["{write}", key, 1]]')
@@ -121,9 +131,15 @@ def _on_registers(state: Store, operation: Operation) -> Store | Illegal:
 
 def _executed(state: Store, steps: Iterable[TransactionStep], empty: object) -> Store | Illegal:
     store = dict(state)
+    appended: dict[State, list[object]] = {}  # joined only when needed, since each join copies the list
     for action, key, value in steps:
-        if action != "r":
-            store[key] = value if action == "w" else (*store.get(key, ()), value)
-        elif value is not UNSET and value != store.get(key, empty):
-            return ILLEGAL
-    return frozenset(store.items())
+        if action == "append":
+            appended.setdefault(key, []).append(value)
+        elif action == "w":
+            store[key] = value
+        elif value is not UNSET:
+            if key in appended:
+                store[key] = (*store.get(key, ()), *appended.pop(key))
+            if value != store.get(key, empty):
+                return ILLEGAL
+    return frozenset((store | {key: (*store.get(key, ()), *more) for key, more in appended.items()}).items())

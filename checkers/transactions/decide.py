@@ -16,7 +16,9 @@ from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import LONG, compiled, interpreted
 from splitbrain.checkers.loops.dependencies import RW
 from splitbrain.checkers.loops.search_arrays import Integers
-from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.reply_types import MistypedReply
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.levels import (
@@ -27,9 +29,10 @@ from splitbrain.checkers.transactions.levels import (
     Level,
     level_named,
 )
-from splitbrain.checkers.transactions.proof import Proofs
+from splitbrain.checkers.transactions.proof import Proofs, of_corrupt_read
 from splitbrain.checkers.transactions.table import Transactions, require_budget
 
+ENGINE = "transactions"
 SEARCH_STEPS, SEARCH_STEPS_MORE = 1_000_000, 500  # for one level; per transaction
 _SHARE = 0.2  # of the time that is left, for the search of a level that nobody asked about
 
@@ -43,7 +46,7 @@ def check_isolation(
     """
     asked = STRICT_SERIALIZABLE if isolation is None else level_named(isolation)
     loops = loops or (compiled() if len(history) >= LONG else None) or interpreted()
-    unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine="transactions", operations=len(history))
+    unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
         transactions = Transactions(history, model == LIST_APPEND, loops, meter)
     except SpentError as spent:
@@ -52,6 +55,23 @@ def check_isolation(
     if not any(table.status[owner] == OK for owner in table.transaction):
         return replace(unknown, reason="no transaction succeeded")
     return _Findings(transactions, asked, meter).result(unknown)
+
+
+def with_corrupt_read(
+    result: Result, history: History, model: Model, isolation: str | None, reply: MistypedReply
+) -> Result:
+    """Return the result of a history with a corrupt read, given its result without that read."""
+    name, asked = built_in_name(model), STRICT_SERIALIZABLE if isolation is None else level_named(isolation)
+    garbage = of_corrupt_read(history, name == LIST_APPEND, reply)
+    anomalies = _one_of_each([garbage, *(result.isolation.anomalies if result.isolation else ())])
+    return _invalid(history, Isolation(model=name, level=asked.name, strongest=[], undecided=[], anomalies=anomalies))
+
+
+def _invalid(history: History, isolation: Isolation) -> Result:
+    anomaly = isolation.violation
+    assert anomaly is not None, "the level is ruled out"
+    reason = f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}. {isolation.summary}."
+    return Result(verdict=Verdict.INVALID, reason=reason, engine=ENGINE, operations=len(history), isolation=isolation)
 
 
 class _Findings:
@@ -124,8 +144,7 @@ class _Findings:
         )
         unknown = replace(unknown, isolation=found)
         if found.violation is not None:
-            reason = f"not {asked.name}. {found.violation.title}: {found.violation.sentence}. {found.summary}."
-            return replace(unknown, verdict=Verdict.INVALID, reason=reason)
+            return _invalid(history, found)
         level = next((level for level in self._witnesses if level.implies(asked)), None)
         if level is None:
             reason = f"{asked.name} is undecided: {self._given_up[asked]}; a longer time limit may decide it"

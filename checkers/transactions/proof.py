@@ -3,20 +3,22 @@
 Sentences are made from the operations as they were recorded, not from the table, and each is checked against them.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from splitbrain.checkers.explain.counterexample import window_operation
+from splitbrain.checkers.history import History, Status
 from splitbrain.checkers.history.times import Times, TimeSpan
 from splitbrain.checkers.history.values import plain
 from splitbrain.checkers.history.wording import one_line, shown, shown_key
 from splitbrain.checkers.loops import dependencies
 from splitbrain.checkers.loops.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.transactions import TransactionStep
+from splitbrain.checkers.models.reply_types import MistypedReply
+from splitbrain.checkers.models.transactions import TransactionStep, parsed, recorded_steps
 from splitbrain.checkers.result import MOST_ROWS, Case, Dependency, IsolationAnomaly, Transaction
 from splitbrain.checkers.transactions import levels
 from splitbrain.checkers.transactions.levels import CYCLES, LEVELS, Cycle, Level, Link, WriteOrder
@@ -94,9 +96,7 @@ class Proofs:
     def _anomaly(
         self, name: str, common_name: str, sentence: str, forbidding: Iterable[Level], involved: Iterable[int]
     ) -> IsolationAnomaly:
-        operations = {one: self._all.operation(one) for one in sorted([*dict.fromkeys(involved)][:MOST_ROWS])}
-        span = TimeSpan(self._all.operation(0).call_time or 0, self._all.operation(-1).call_time or 0)
-        times = Times(operations.values(), span)
+        steps = {place: self._all.steps(place) for place in sorted([*dict.fromkeys(involved)][:MOST_ROWS])}
         title = name.replace("lost-update", "G-single")
         common_name = common_name if title == name else "lost update"
         return IsolationAnomaly(
@@ -104,18 +104,8 @@ class Proofs:
             title=f"{title} ({common_name})" if common_name else title,
             sentence=one_line(sentence),
             rules_out=[level.name for level in forbidding],
-            window=[
-                Transaction(name=_name(one), steps=self._text(one), **asdict(window_operation(operation, times)))
-                for one, operation in operations.items()
-            ],
+            window=_window(self._all.history, self._are_lists, steps),
         )
-
-    def _text(self, transaction: int) -> str:
-        steps = self._all.steps(transaction)
-        texts = [f"{step.action} {shown_key(step.key)} {self._value(step)}" for step in steps[:_MOST_STEPS]]
-        more = f"; ... {len(steps) - _MOST_STEPS} more" if len(steps) > _MOST_STEPS else ""
-        outcome = {"ok": "", "fail": " (failed)", "info": " (no answer)"}[self._all.operation(transaction).status]
-        return one_line("; ".join(texts) + more + outcome)
 
     # -- reads that are wrong by themselves
 
@@ -221,18 +211,59 @@ class Proofs:
 
     def _read(self, read: int, around: int | None = None) -> str:
         step = self._all.step(read)
-        return f"{_name(self._all.owner(read))} read {_key(step)} = {self._value(step, around)}"
+        return f"{_name(self._all.owner(read))} read {_key(step)} = {_value(step, self._are_lists, around)}"
 
-    def _value(self, step: TransactionStep, around: int | None = None) -> str:
-        """Return the value as text. Of a long list, that is its end, or what is around a position."""
-        value = step.value
-        if value is UNSET:
-            return "?"
-        if step.action != "r" or not self._are_lists or len(value) <= _LONGEST_LIST:
-            return shown(value)
-        end = len(value) if around is None else min(around + 2, len(value))
-        begin = max(end - 3, 0)
-        return f"[{'..., ' * (begin > 0)}{shown(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
+
+def of_corrupt_read(history: History, are_lists: bool, reply: MistypedReply) -> IsolationAnomaly:
+    """Return the anomaly of a read whose value has a type that nobody wrote."""
+    place, steps = history.place_of(reply.operation), parsed(recorded_steps(reply.operation), are_lists)
+    name = _FLAWS[dependencies.GARBAGE][0]
+    for step in steps:
+        values = step.value if are_lists and isinstance(step.value, tuple) else (step.value,)
+        if step.action == "r" and reply.value in values:
+            read = f"{_name(place)} read {_key(step)} = {_value(step, are_lists, values.index(reply.value))}"
+            return IsolationAnomaly(
+                rule=name,
+                title=name,
+                sentence=one_line(f"{read}, but {reply.problem}"),
+                rules_out=[level.name for level in LEVELS],
+                window=_window(history, are_lists, {place: steps}),
+            )
+    raise AssertionError(f"the history does not confirm that {_name(place)} read {shown(reply.value)}")
+
+
+def _window(history: History, are_lists: bool, steps: Mapping[int, Sequence[TransactionStep]]) -> list[Transaction]:
+    """Return the transactions at these places, given the steps of each."""
+    operations = {place: history.operations[place] for place in steps}
+    span = TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
+    times = Times(operations.values(), span)
+    return [
+        Transaction(
+            name=_name(place),
+            steps=_text(steps[place], are_lists, operation.status),
+            **asdict(window_operation(operation, times)),
+        )
+        for place, operation in operations.items()
+    ]
+
+
+def _text(steps: Sequence[TransactionStep], are_lists: bool, status: Status) -> str:
+    texts = [f"{step.action} {shown_key(step.key)} {_value(step, are_lists)}" for step in steps[:_MOST_STEPS]]
+    more = f"; ... {len(steps) - _MOST_STEPS} more" if len(steps) > _MOST_STEPS else ""
+    outcome = {"ok": "", "fail": " (failed)", "info": " (no answer)"}[status]
+    return one_line("; ".join(texts) + more + outcome)
+
+
+def _value(step: TransactionStep, are_lists: bool, around: int | None = None) -> str:
+    """Return the value as text. Of a long list, that is its end, or what is around a position."""
+    value = step.value
+    if value is UNSET:
+        return "?"
+    if step.action != "r" or not (are_lists and isinstance(value, tuple)) or len(value) <= _LONGEST_LIST:
+        return shown(value)
+    end = len(value) if around is None else min(around + 2, len(value))
+    begin = max(end - 3, 0)
+    return f"[{'..., ' * (begin > 0)}{shown(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
 
 
 def _name(transaction: int) -> str:
