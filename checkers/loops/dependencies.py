@@ -41,7 +41,7 @@ class Versions(NamedTuple):
 
     previous: Integers  # for each step: the write of its transaction to its key before it,
     final: Integers  # and the last one
-    seen: Integers  # for each read: how many of its first values are other transactions' versions
+    seen: Integers  # for each read: how many of its first values are in the order of their writes
     flawed: Integers  # 1 for a read that is wrong by itself
     unordered: Integers  # 1 for a final write of a committed transaction that no read puts in order
     longest: Integers  # for each key: the read that gives its version order
@@ -129,56 +129,80 @@ def find_internal(table: Table, versions: Versions) -> None:
                 flag(versions, INTERNAL, read, own)
 
 
-def examine_reads(table: Table, versions: Versions) -> None:
-    """Flag the reads of what cannot be read, and move what each saw of other transactions to its front."""
+def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
+    """Flag the reads of what cannot be read, and move the writes whose order each one shows to its front.
+
+    These include the reader's own appends, except those at the end of the list, which it may have buffered. If `dirty`,
+    consecutive appends of a transaction are represented by the last, so that it does not matter if others are missing.
+    """
     values, transaction, previous = table.values, table.transaction, versions.previous
-    read_by, missed_by = [NONE] * len(transaction), [NONE] * len(transaction)
+    read_by, latest = [NONE] * len(transaction), [NONE] * len(transaction)
     for read in paced(range(len(transaction))):
         if table.action[read] != READ:
             continue
-        first, seen, is_foreign = table.first_value[read], 0, True
+        first, seen, end = table.first_value[read], 0, end_of_foreign(table, read)
         for place in range(first, table.first_value[read + 1]):
             write = values[place]
             if write == NONE:
                 flag(versions, GARBAGE, read, place - first)
                 continue
+            writer, before = transaction[write], latest[versions.final[write]]
             if read_by[write] == read:
                 flag(versions, DUPLICATE, read, write)
-            elif table.status[transaction[write]] == FAIL:
+            elif table.status[writer] == FAIL:
                 flag(versions, ABORTED, read, write)
-            elif transaction[write] == transaction[read]:
-                is_foreign = False
-                if write > read:
-                    flag(versions, FUTURE, read, write)
-            elif missed_by[write] == read:
+            elif writer == transaction[read] and write > read:
+                flag(versions, FUTURE, read, write)
+                end = first
+            elif before > write and read_by[before] == read:
                 flag(versions, REORDERED, read, write)
-            elif table.are_lists and previous[write] != NONE and read_by[previous[write]] != read:
-                is_foreign, missed_by[previous[write]] = False, read
-                flag(versions, TORN, read, write)
-            elif is_foreign:
+            elif not dirty and table.are_lists and previous[write] != NONE and read_by[previous[write]] != read:
+                if writer != transaction[read] or place < end:
+                    flag(versions, TORN, read, write)
+                end = first
+            elif place < end:
+                if dirty and seen and transaction[values[first + seen - 1]] == writer:
+                    seen -= 1
                 values[first + seen] = write
-                versions.committed[transaction[write]] = 1
+                versions.committed[writer] = 1
                 seen += 1
-            read_by[write] = read
+            read_by[write], latest[versions.final[write]] = read, write
         versions.seen[read] = seen
-        if seen and read_by[versions.final[values[first + seen - 1]]] != read:
-            flag(versions, INTERMEDIATE, read, values[first + seen - 1])
+        last = values[first + seen - 1] if seen else NONE
+        if seen and transaction[last] != transaction[read] and read_by[versions.final[last]] != read:
+            flag(versions, INTERMEDIATE, read, last)
 
 
-def order_versions(table: Table, versions: Versions) -> None:
+def end_of_foreign(table: Table, read: int) -> int:
+    """Return the index after the last value of a read that another transaction wrote without failing."""
+    end: int = table.first_value[read + 1]
+    while end > table.first_value[read]:
+        write = table.values[end - 1]
+        writer = table.transaction[read if write == NONE else write]
+        if writer != table.transaction[read] and table.status[writer] != FAIL:
+            break
+        end -= 1
+    return end
+
+
+def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
     """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it."""
     values, first, seen, longest = table.values, table.first_value, versions.seen, versions.longest
     for step in paced(range(len(seen))):
-        key = table.key[step]
+        key, other = table.key[step], longest[table.key[step]]
         if versions.final[step] == step:
             versions.unordered[step] = versions.committed[table.transaction[step]]
-        elif table.are_lists and seen[step] > 0 and (longest[key] == NONE or seen[step] > seen[longest[key]]):
-            longest[key] = step
+        elif table.are_lists and seen[step] > 0:
+            is_tie = dirty and other != NONE and seen[step] == seen[other]
+            is_later = is_tie and values[first[step] + seen[step] - 1] > values[first[other] + seen[other] - 1]
+            if other == NONE or seen[step] > seen[other] or is_later:
+                longest[key] = step
     for read in paced(range(len(seen) if table.are_lists else 0)):
         other = longest[table.key[read]]
         for place in range(seen[read]):
             mine, theirs = values[first[read] + place], values[first[other] + place]
-            if mine != theirs:
+            is_earlier = mine < theirs and table.transaction[mine] == table.transaction[theirs]
+            if mine != theirs and not (dirty and is_earlier and place == seen[read] - 1):
                 unsure = table.status[table.transaction[mine]], table.status[table.transaction[theirs]]
                 flag(versions, ROLLED_BACK if INFO in unsure else INCOMPATIBLE, read, other)
                 seen[read] = place

@@ -74,8 +74,8 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
     return True
 
 
-def reads_versions(table: Table, commits: Integers, seen: Integers, only_committed: bool) -> bool:
-    """Return whether each read saw of others a version that these commits make; if `only_committed`, before its own."""
+def reads_committed(table: Table, commits: Integers, seen: Integers) -> bool:
+    """Return whether each read saw a version that these commits make before its own."""
     position, moment, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
     for now, transaction in enumerate(paced(commits)):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
@@ -86,6 +86,22 @@ def reads_versions(table: Table, commits: Integers, seen: Integers, only_committ
     for read in paced(range(len(seen))):
         for place in range(seen[read]):
             write = table.values[table.first_value[read] + place]
-            if position[write] != place or (only_committed and moment[write] > moment[read]):
+            if position[write] != place or moment[write] > moment[read]:
+                return False
+    return True
+
+
+def reads_uncommitted(table: Table, commits: Integers, seen: Integers, final: Integers) -> bool:
+    """Return whether each read saw the writers of its key in the order of these commits, all but the last finished."""
+    position, writers = [NONE] * len(seen), [0] * table.keys
+    for transaction in paced(commits):
+        for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
+            if table.action[step] == WRITE:
+                position[step] = writers[table.key[step]] if table.are_lists else 0
+                writers[table.key[step]] += final[step] == step
+    for read in paced(range(len(seen))):
+        for place in range(seen[read]):
+            write = table.values[table.first_value[read] + place]
+            if position[write] != place or (place < seen[read] - 1 and final[write] != write):
                 return False
     return True

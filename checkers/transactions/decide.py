@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.recording import FAIL, OK
+from splitbrain.checkers.history.recording import OK
 from splitbrain.checkers.loops import Loops
 from splitbrain.checkers.loops.compiled import LONG, compiled, interpreted
 from splitbrain.checkers.loops.dependencies import RW
@@ -88,14 +88,15 @@ class _Findings:
                     self._decide(level)
                 except SpentError as spent:
                     self._given_up[level] = str(spent)
-        if not (self._witnesses or self._is_open(READ_UNCOMMITTED)) and FAIL in transactions.table.status:
+        may_have_failed = any(status != OK for status in transactions.loops.shared(transactions.table.status))
+        if not self._witnesses and (self._is_open(READ_UNCOMMITTED) or may_have_failed):
             try:
                 self._allow_dirty_reads()
             except SpentError as spent:
                 self._given_up[READ_UNCOMMITTED] = str(spent)
 
     def _allow_dirty_reads(self) -> None:
-        """Decide read-uncommitted anew: there, a value of a retry may have been read from the attempt that failed."""
+        """Decide read-uncommitted again, ignoring the writes that may have been rolled back after they were read."""
         level, clean = READ_UNCOMMITTED, self._transactions
         self._anomalies = [
             msgspec.structs.replace(one, rules_out=[name for name in one.rules_out if name != level.name])
@@ -104,7 +105,8 @@ class _Findings:
         self._transactions = Transactions(clean.history, clean.table.are_lists, clean.loops, self._meter, dirty=True)
         self._proofs = Proofs(self._transactions)
         self._anomalies += self._proofs.of_flaws(level)
-        self._decide(level)
+        if self._is_open(level):
+            self._decide(level)
 
     def _is_open(self, level: Level) -> bool:
         holds = any(stronger.implies(level) for stronger in self._witnesses)
@@ -123,7 +125,7 @@ class _Findings:
 
             if cycles := Search(graph, self._allowance(level)).refutation():
                 self._anomalies.append(self._proofs.of_cases(cycles))
-        if self._is_open(level):
+        if self._is_open(level) and (level is not READ_UNCOMMITTED or self._transactions.is_dirty):
             self._witnesses[level] = graph.replayed()
 
     def _allowance(self, level: Level) -> Meter:

@@ -73,8 +73,10 @@ class LevelGraph:
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:
             explains = loops.of(schedule.reads_snapshots)(table, events)
+        elif self.level.last_kind == WR:
+            explains = loops.of(schedule.reads_committed)(table, commits, versions.seen)
         else:
-            explains = loops.of(schedule.reads_versions)(table, commits, versions.seen, self.level.last_kind == WR)
+            explains = loops.of(schedule.reads_uncommitted)(table, commits, versions.seen, versions.final)
         if not (explains and loops.of(schedule.respects_replies)(table, events, self.level.time)):
             raise AssertionError(f"the order that was found for {self.level.name} does not replay")
         return events, commits

@@ -4,10 +4,10 @@ from array import array
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import Meter, SpentError, paced
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.history.recording import TYPES, Numbers
+from splitbrain.checkers.history.recording import FAIL, INFO, TYPES, Numbers
 from splitbrain.checkers.history.text_table import TextTable
 from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.loops import Loops, dependencies, scanner
@@ -26,24 +26,29 @@ def require_budget(meter: Meter, size: int = 0) -> None:
 
 
 class Transactions:
-    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or SpentError."""
+    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or SpentError.
+
+    If `dirty`, they are those of read-uncommitted, where a read does not prove that its writer committed. So every
+    transaction without an answer counts as failed, which leaves the fewest dependencies.
+    """
 
     def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter, dirty: bool = False) -> None:
-        self.history, self.loops = history, loops
+        self.history, self.loops, self.is_dirty = history, loops, dirty
         scanned = _scanned(history, loops) if are_lists else None
         self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
         require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
+        for transaction in paced(range(len(history) if dirty else 0)):
+            if table.status[transaction] == INFO:
+                table.status[transaction] = FAIL
         self._require_unique(*loops.of(dependencies.resolve)(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
         self.versions = Versions(*(loops.filled(size, NONE) for size in sizes))
-        for infer in (
-            dependencies.link_own_writes,
-            dependencies.find_internal,
-            dependencies.examine_reads,
-            dependencies.order_versions,
-        ):
+        for infer in (dependencies.link_own_writes, dependencies.find_internal):
             require_budget(meter)
             loops.of(infer)(table, self.versions)
+        for examine in (dependencies.examine_reads, dependencies.order_versions):
+            require_budget(meter)
+            loops.of(examine)(table, self.versions, dirty)
         self.dependencies = self._dependencies()
 
     def _dependencies(self) -> Dependencies:

@@ -1,12 +1,13 @@
 """Random histories of transactions, and what brute force says about them. It shares no code with the checker.
 
-`python tests/transactions/isolation_oracle.py list-append 50000` compares so many, and stops at the first difference.
+`python tests/transactions/isolation_oracle.py list-append 20000` compares so many, and stops at the first difference.
 """
 
 import re
 import sys
 from collections import Counter
 from functools import cache
+from itertools import combinations, groupby
 from random import Random
 
 import networkx as nx
@@ -23,7 +24,9 @@ LEVELS = {  # whose earlier transactions count, and whether transactions may ove
     "strong-snapshot-isolation": ("all", True),
     "snapshot-isolation": (None, True),
 }
+WEAK_LEVELS = ("read-committed", "read-uncommitted")
 STORES = ("serial", "stale", "snapshot", "old snapshot", "no conflicts", "committed", "forked")
+IN_PLACE_STORES = ("no locks", "write locks")
 
 
 def executed(steps, store):
@@ -80,6 +83,39 @@ def recorded(random, write, kind, count, clients, keys, lost=0.1):
     return operations
 
 
+def recorded_in_place(random, write, kind, count, keys):
+    """Return the operations of clients whose steps interleave on one shared state, so that reads are dirty."""
+    log, operations, owners, values, time = [], [], {}, iter(range(1, 1 << 30)), 0
+
+    def client(process):
+        call, result, share = time, [], random.choice((0.3, 0.6, 0.9))
+        choices = [(random.random() < share, random.choice(keys)) for _ in range(random.randint(1, 5))]
+        steps = tuple((write, key, next(values)) if writes else ("r", key, None) for writes, key in choices)
+        status = "fail" if random.random() < 0.1 else "ok"
+        for step in steps:
+            if step[0] != "r" and kind == "write locks" and owners.setdefault(step[1], process) != process:
+                status = "fail"
+                break
+            result.append(executed([*log, step], {})[0][-1])
+            log.extend([step] * (step[0] != "r"))
+            yield True
+        if status == "fail":
+            log[:] = [step for step in log if step not in steps]
+        for key in [key for key, owner in owners.items() if owner == process]:
+            del owners[key]
+        status = "info" if random.random() < 0.15 else status
+        timed = Operation(f="txn", process=process, value=steps, status=status, call_time=call, return_time=time)
+        operations.append(replace(timed, result=tuple(result)) if status == "ok" else timed)
+
+    waiting = [client(process) for process in range(count)]
+    concurrency = random.randint(2, 3)
+    while waiting:
+        time, chosen = time + 1, random.choice(waiting[:concurrency])
+        if not next(chosen, False):
+            waiting.remove(chosen)
+    return operations
+
+
 def damaged(random, operations, write):
     """Change one read: garbage, a duplicate, another order, an element less, or anybody's value."""
     reads = [(n, at) for n, one in enumerate(operations) for at, step in enumerate(one.result or ()) if step[0] == "r"]
@@ -89,15 +125,22 @@ def damaged(random, operations, write):
         any_value = random.choice([0] + [s[2] for one in operations for s in one.value if s[:2] == (write, key)])
         old = old or ()
         others = [None, any_value] if write == "w" else [(*old, any_value), old + old[:1], old[::-1], old[1:], old[:-1]]
+        if write != "w" and old:
+            cut = random.randrange(len(old))
+            others += [old[:cut] + old[cut + 1 :], (*old[:cut], any_value, *old[cut:]), old[cut:] + old[:cut]]
         steps[place] = "r", key, None if (new := random.choice(others)) == () else new
         operations[number] = replace(operations[number], result=tuple(steps))
 
 
 def random_history(seed, model):
     random, write = Random(seed), "append" if model == "list-append" else "w"
-    keys, kind = "xyzu"[: random.randint(2, 4)], random.choice(STORES)
-    operations = recorded(random, write, kind, random.randint(5, 9), random.randint(2, 8), lambda _: keys)
-    if random.random() < 0.2:
+    if random.random() < 0.4:
+        keys, kind = "xyz"[: random.randint(1, 3)], random.choice(IN_PLACE_STORES)
+        operations = recorded_in_place(random, write, kind, random.randint(2, 6), keys)
+    else:
+        keys, kind = "xyzu"[: random.randint(2, 4)], random.choice(STORES)
+        operations = recorded(random, write, kind, random.randint(5, 9), random.randint(2, 8), lambda _: keys)
+    while random.random() < 0.2:
         damaged(random, operations, write)
     return History.of_operations(operations)
 
@@ -140,6 +183,90 @@ def brute_force(history, level):
         return any(can_finish(done, running | {n}, items) for n in ready)
 
     return can_finish(frozenset(), frozenset(), frozenset())
+
+
+def observations(operations, committed, level):
+    """Return (reader, key, writers) for each read, or None if a read is impossible in any version order.
+
+    `writers` are the committed transactions whose versions the read shows, oldest first. A reader may have buffered its
+    own writes, so those at the end of a list show no order. At read-uncommitted a read may include writes that were
+    rolled back, and may lack some appends of a writer, but not its last one if another writer follows.
+    """
+    origin = {
+        (key, value): (writer, index)
+        for writer, operation in enumerate(operations)
+        for index, (action, key, value) in enumerate(operation.value)
+        if action != "r"
+    }
+    are_lists = any(step[0] == "append" for operation in operations for step in operation.value)
+    reads = [
+        (reader, index, *step) for reader in committed for index, step in enumerate(operations[reader].result or ())
+    ]
+    observed = []
+    for reader, index, _, key, value in (read for read in reads if read[2] == "r"):
+        writes = [
+            origin.get((key, item)) for item in (value if isinstance(value, tuple) else [value]) if item is not None
+        ]
+        if None in writes or len(set(writes)) < len(writes):
+            return None  # never written, or applied twice
+        if level == "read-committed" and any(writer not in committed for writer, _ in writes):
+            return None  # G1a
+        writes = [write for write in writes if write[0] in committed]
+        if any(writer == reader and step > index for writer, step in writes):
+            return None  # not written yet
+        if any(first[0] == second[0] and first > second for first, second in combinations(writes, 2)):
+            return None  # not in the order of their transaction
+        while writes and writes[-1][0] == reader:
+            writes.pop()
+        runs = [(writer, list(run)) for writer, run in groupby(writes, key=lambda write: write[0])]
+        for number, (writer, run) in enumerate(runs, 1):
+            every = sorted(write for (name, _), write in origin.items() if name == key and write[0] == writer)
+            if level == "read-committed" and run != (every if are_lists else every[-1:]):
+                return None  # G1b, or a part of a version
+            if number < len(runs) and run[-1] != every[-1]:
+                return None  # G0: another transaction wrote between two writes of this one
+        observed.append((reader, key, [writer for writer, _ in runs]))
+    return observed
+
+
+def may_commit_next(operations, transaction, done, observed, level):
+    """Return whether all ww edges into the transaction, and at read-committed all wr edges, come from those `done`."""
+    appended = {key for action, key, _ in operations[transaction].value if action == "append"}
+    for reader, key, writers in observed:
+        position = sum(key in written(operations[other].value) for other in done)
+        if key in appended and writers[position : position + 1] not in ([], [transaction]):
+            return False
+        if level == "read-committed" and reader == transaction and not done.issuperset(writers):
+            return False
+    return True
+
+
+def weak_brute_force(history, level):
+    """Try every outcome of the unanswered transactions and every version order, for Adya's PL-1 or PL-2.
+
+    PL-1 forbids G0, a cycle of ww edges. PL-2 also forbids G1a, G1b and G1c, a cycle of ww and wr edges. A graph has no
+    cycle exactly if some order of its nodes agrees with all edges, and that order gives the version order of every key.
+    """
+    operations = list(history)
+    certain = {number for number, operation in enumerate(operations) if operation.status == "ok"}
+    unanswered = [number for number, operation in enumerate(operations) if operation.status == "info"]
+
+    def has_order(committed):
+        observed = observations(operations, committed, level)
+        if observed is None or any(len(set(writers)) < len(writers) for *_, writers in observed):
+            return False
+
+        @cache
+        def can_finish(done):
+            ready = (
+                number for number in committed - done if may_commit_next(operations, number, done, observed, level)
+            )
+            return done == committed or any(can_finish(done | {number}) for number in ready)
+
+        return can_finish(frozenset())
+
+    outcomes = (chosen for size in range(len(unanswered) + 1) for chosen in combinations(unanswered, size))
+    return any(has_order(certain.union(chosen)) for chosen in outcomes)
 
 
 def replay(history, schedule, level):
@@ -222,12 +349,15 @@ def girth(history):
 
 
 def compare(seed, model, loops=None):
-    """Compare the checker with brute force at all five levels, and return the names of what it found."""
+    """Compare the checker with brute force at all seven levels, and return the names of what it found."""
     history = random_history(seed, model)
     if not any(one.status == "ok" for one in history):
         return []
     result = check_isolation(history, model, None, Meter(Budget()), loops)
     anomalies = result.isolation.anomalies
+    for level in WEAK_LEVELS:
+        verdict = check_isolation(history, model, level, Meter(Budget()), loops).verdict
+        assert verdict is (Verdict.VALID if weak_brute_force(history, level) else Verdict.INVALID), (seed, level)
     for level in LEVELS:
         if any(level in anomaly.rules_out for anomaly in anomalies):
             assert not brute_force(history, level), (seed, level)
@@ -238,7 +368,9 @@ def compare(seed, model, loops=None):
         replay(history, result.schedule, level)  # by the rules of brute force, which would find it too
     for anomaly in anomalies:
         confirm(history, anomaly)
-    if model == "list-append" and anomalies and all(one.cycle or one.cases for one in anomalies):
+    not_failed = {number for number, operation in enumerate(history) if operation.status != "fail"}
+    reads_versions = observations(list(history), not_failed, "read-committed") is not None
+    if model == "list-append" and reads_versions and anomalies and all(one.cycle or one.cases for one in anomalies):
         assert min(len(one.cycle) for one in anomalies if one.cycle) == girth(history), seed
     return [*result.isolation.strongest, *(one.rule for one in anomalies)]
 

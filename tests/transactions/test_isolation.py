@@ -48,6 +48,8 @@ def found(result):
 def test_verdicts_witnesses_and_cycles_agree_with_brute_force(model):
     met = {name for seed in range(300) for name in compare(seed, model)}
     assert met >= {"strict-serializable", "serializable", "G2-item", "G-single-process", "lost-update", "garbage"}
+    assert met >= {"read-committed", "read-uncommitted", "G1a", "G1b", "G1c"}
+    assert ("G0" in met) == (model == "list-append")
 
 
 @pytest.mark.parametrize("model", MODELS)
@@ -89,6 +91,15 @@ def test_the_examples_are_what_the_guide_says():
             ["append x 1", "append x true", 'append x {"a": [1]}', 'r x [true, {"a": [1]}]'],
             (None, "strict-serializable"),
         ),
+        (["append x 1; append x 2", "append x 5; r x [1, 5, 2]"], ("G0", "none")),
+        (["append x 1; append y 2", "append x 5; append y 6; r x [5, 1]; r y [2, 6]"], ("G0", "none")),
+        (["append x 1", "append x 5; r x [5, 1]"], ("G1c", "read-uncommitted")),
+        (["append x 1", "append x 2", "append x 5; r x [1, 5]", "r x [1, 2, 5]"], ("lost-update", "read-committed")),
+        (["append x 1; append x 2; r x [2, 1]"], ("reordered", "none")),
+        (["append x 1; append x 2; append x 3", "r x [3, 1]"], ("reordered", "none")),
+        (["append x 1; append x 2 (no answer)", "append x 5", "r x [1, 5, 2]"], ("G0", "read-uncommitted")),
+        (["append x 1; append x 2", "append x 3", "r x [2, 3]", "r x [3]"], ("incompatible-order", "none")),
+        (["w x 1", "w x 5; r x 1"], ("internal", "read-committed")),
         (["w x 1", "then w x 2", "then r x 1"], ("G-single-realtime", "strong-session-serializable")),
         (["w x 1", "r x 1; w x 2", "r x 1; w x 3"], ("lost-update", "read-committed")),
     ],
