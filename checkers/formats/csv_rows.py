@@ -4,6 +4,7 @@ A cell is JSON if it can be read as such, and text otherwise. An empty one is nu
 """
 
 import csv
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
@@ -32,7 +33,8 @@ def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits) -> Iterat
     _, header = next(rows)
     names = [name or f"column {number}" for number, name in enumerate(header, 1)]
     if len(set(names)) < len(names):
-        raise HistoryError(f"{fields.source}: two columns are called {max(names, key=names.count)!r}; rename one")
+        [(repeated, _)] = Counter(names).most_common(1)
+        raise HistoryError(f"{fields.source}: two columns are called {repeated!r}; rename one")
     readers = [_key if name == fields.given.get("key") or is_called(name, "key") else _value for name in names]
     for line, cells in rows:
         if not any(cells) or cells == header:

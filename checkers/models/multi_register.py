@@ -19,6 +19,8 @@ from splitbrain.checkers.models.registers import cas_register
 from splitbrain.checkers.models.stale_reads import Observation, Update, stale_cells
 
 Possible = Callable[[Operation], bool]
+Views = dict[State, tuple[State | UnsetType, State | UnsetType]]
+MIN_CACHED_REGISTERS = 16
 READS = frozenset({"r", "read"})
 WRITES = frozenset({"w", "write"})
 
@@ -179,9 +181,19 @@ def _written_before(initial: frozenset[tuple[State, State]]) -> Callable[[Iterab
 def _of_registers(initial: frozenset[tuple[State, State]]) -> Projections:
     """Return the projections: each register is a cas register."""
     first = dict(initial)
+    wide: dict[int, tuple[Operation, Views]] = {}  # by call; each of their many registers asks for all of them
+
+    def views_of(operation: Operation) -> Views:
+        cached = wide.get(operation.call_rank)
+        if cached is not None and cached[0] is operation:
+            return cached[1]
+        views = _views(operation)
+        if len(views) >= MIN_CACHED_REGISTERS:
+            wide[operation.call_rank] = operation, views
+        return views
 
     def project(name: Hashable, operation: Operation) -> Operation | None:
-        view = _views(operation).get(name)
+        view = views_of(operation).get(name)
         if view is None:
             return None
         found, left = view
@@ -194,9 +206,9 @@ def _of_registers(initial: frozenset[tuple[State, State]]) -> Projections:
     return Projections(names=_views, model=lambda name: cas_register(first.get(name)), project=project)
 
 
-def _views(operation: Operation) -> dict[State, tuple[State | UnsetType, State | UnsetType]]:
+def _views(operation: Operation) -> Views:
     """Return, for each register, the value that the operation found there and the one that it left, or UNSET."""
-    views: dict[State, tuple[State | UnsetType, State | UnsetType]] = {}
+    views: Views = {}
     for writes, name, value in _known(operation):
         found, left = views.get(name, (UNSET, UNSET))
         if writes:

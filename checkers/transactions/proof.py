@@ -44,6 +44,7 @@ class Proofs:
     def __init__(self, transactions: Transactions) -> None:
         self._all, self._are_lists = transactions, transactions.table.are_lists
         self._wrote = "appended" if self._are_lists else "wrote"
+        self._position_cache: dict[int, dict[object, int]] = {}
 
     def of_flaws(self, at: Level = levels.STRICT_SERIALIZABLE) -> Iterator[IsolationAnomaly]:
         """Yield an example of each kind of read that is wrong in any order of the transactions."""
@@ -138,7 +139,8 @@ class Proofs:
             before = before if self._are_lists else before[-1:]
             sentence = f"{self._read(read)} after it {self._wrote} {shown(before)[1:-1]} itself"
             return _require(list(values[-len(before) :]) != before, sentence)
-        ahead = values[: values.index(value)]
+        position = values.index(value)
+        ahead = set(values[:position])
         holds, why = {
             dependencies.DUPLICATE: (values.count(value) > 1, f"which has {it} twice, but {did} once"),
             dependencies.FUTURE: (writer == self._all.owner(read) and write > read, f"before {did} itself"),
@@ -147,7 +149,7 @@ class Proofs:
             dependencies.INTERMEDIATE: (own[-1] not in values, f"but {did} and then {shown(own[-1])}"),
             dependencies.TORN: (any(one not in ahead for one in earlier), f"but {did} after {shown(earlier)[1:-1]}"),
         }[flaw]
-        return _require(holds, f"{self._read(read, len(ahead))}, {why}")
+        return _require(holds, f"{self._read(read, position)}, {why}")
 
     # -- edges
 
@@ -175,19 +177,19 @@ class Proofs:
         if link.supposes:
             return link.supposes == (link.before_step, link.after_step), why
         witness = self._all.versions.longest[link.key]
-        values = self._values(witness)
-        position = values.index(earlier.value)
-        return later.value not in values[:position], f"{why} ({self._read(witness, position)})"
+        positions = self._positions(witness)
+        position = positions[earlier.value]
+        return positions.get(later.value, position) >= position, f"{why} ({self._read(witness, position)})"
 
     def _saw(self, link: Link) -> tuple[bool, str]:
-        holds = self._all.step(link.before_step).value in self._values(link.after_step)
+        holds = self._all.step(link.before_step).value in self._positions(link.after_step)
         return holds, f"{self._write(link.before_step)}, before {self._read(link.after_step)}"
 
     def _missed(self, link: Link) -> tuple[bool, str]:
         read, write = self._all.step(link.before_step), self._all.step(link.after_step)
         why = f"{self._read(link.before_step)}, before {self._write(link.after_step)}"
         if self._are_lists or read.value is None:
-            return write.value not in self._values(link.before_step), why
+            return write.value not in self._positions(link.before_step), why
         if link.supposes:
             return read.value == self._all.step(link.supposes[0]).value, why
         steps = self._all.steps(link.after)
@@ -205,6 +207,14 @@ class Proofs:
     def _values(self, read: int) -> Sequence[Any]:
         value = self._all.step(read).value
         return tuple(value) if self._are_lists else (value,)
+
+    def _positions(self, read: int) -> Mapping[object, int]:
+        """Return where each value first occurs in a read. One long read may witness every edge of a long cycle."""
+        if read not in self._position_cache:
+            positions = self._position_cache[read] = {}
+            for position, value in enumerate(self._values(read)):
+                positions.setdefault(value, position)
+        return self._position_cache[read]
 
     def _write(self, write: int) -> str:
         return f"{_name(self._all.owner(write))} {self._wrote} {shown(self._all.step(write).value)}"

@@ -44,11 +44,16 @@ class Search:
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
             elif not table.are_lists and versions.seen[step] == 1:
-                self._readers[int(table.values[table.first_value[step]])].append(step)
-        self._supposed: dict[int, dict[Link, tuple[int, _Reason]]] = defaultdict(dict)  # edges into each node
+                readers = self._readers[int(table.values[table.first_value[step]])]
+                if not readers or self._transaction[readers[-1]] != self._transaction[step]:
+                    readers.append(step)
+        # The edges into each node, by source. Long transactions have many parallel edges, of which a path needs one.
+        self._known_into: dict[int, dict[int, int]] = {}
+        self._supposed: dict[int, dict[int, dict[Link, _Reason]]] = defaultdict(dict)
         self._reasons: dict[WriteOrder, _Reason] = {}
         self._guesses: list[list[WriteOrder]] = []  # each guess, then what has rested on it
-        self._disturbed: set[int] = set()  # keys to look at again
+        self._disturbed: set[int] = set()  # keys to look at again,
+        self._moved: set[int] = set()  # and transactions whose keys are to be added to them
 
     def refutation(self) -> list[Cycle]:
         """Return cycles of which every order of the writes has one, or [] once the graph's order is right.
@@ -70,6 +75,9 @@ class Search:
                 writes = sorted(self._writes[key], key=lambda write: self._place[self._commit(write)])
                 self._spend(len(writes))
                 yield from (pair for pair in pairwise(writes) if not (self._holds(pair) or self._holds(pair[::-1])))
+            while self._moved:
+                transaction = self._moved.pop()
+                self._disturbed.update(self._key[self._first_step[transaction] : self._first_step[transaction + 1]])
 
     def _settle(self, pair: WriteOrder, may_guess: bool) -> _Reason | None:
         """Order two writes, or reverse a guess that prevents it. Return the conflict if no guess is to blame."""
@@ -131,21 +139,38 @@ class Search:
 
         Edges that rest on guesses are followed last, so that a cycle blames few of them.
         """
-        (first_edge, next_edge, sources, kind), place, least = self._known, self._place, self._place[goal]
+        kind, place, least = self._known[-1], self._place, self._place[goal]
         trail: _Trail = {}
+        edges = 0
         sure, guessed = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)]), deque[tuple[int, Link, int]]()
         while (sure or guessed) and goal not in trail:
             node, via, target = sure.popleft() if sure else guessed.popleft()
             if node in trail or place[node] < least:
                 continue
-            trail[node], edge = (via, target), first_edge[node]
-            while edge != NONE:
-                (sure.appendleft if kind[edge] == FREE else sure.append)((sources[edge], edge, node))
-                edge = next_edge[edge]
-            for link, (source, reason) in self._supposed[node].items():
+            trail[node], known, supposed = (via, target), self._edges_into(node), self._supposed[node]
+            edges += len(known) + len(supposed)
+            for source, edge in known.items():
+                (sure.appendleft if kind[edge] == FREE else sure.append)((source, edge, node))
+            for source, links in supposed.items():
+                link, reason = next(iter(links.items()))
                 (guessed if reason.guesses else sure).append((source, link, node))
-        self._spend(1 + len(trail))
+        self._spend(1 + max(len(trail), edges // 8))  # a long transaction may have an edge from every other one
         return trail
+
+    def _edges_into(self, node: int) -> dict[int, int]:
+        """Return one edge of the graph from each predecessor of the node.
+
+        The barrier of a key that nobody read as empty has no predecessor, so it lies on no cycle and is left out.
+        """
+        if node not in self._known_into:
+            first_edge, next_edge, sources, _ = self._known
+            first_barrier = self._width * len(self._graph.transactions.history)
+            self._known_into[node], edge = {}, first_edge[node]
+            while edge != NONE:
+                if sources[edge] < first_barrier or first_edge[sources[edge]] != NONE:
+                    self._known_into[node].setdefault(sources[edge], edge)
+                edge = next_edge[edge]
+        return self._known_into[node]
 
     def _suppose(self, pair: WriteOrder, reason: _Reason) -> None:
         self._reasons[pair] = reason
@@ -154,7 +179,7 @@ class Search:
         for source, target, link in self._edges(pair):
             if self._place[source] > self._place[target]:
                 self._move_ahead(source, target)
-            self._supposed[target][link] = source, reason
+            self._supposed[target].setdefault(source, {})[link] = reason
 
     def _retract(self, guess: int) -> WriteOrder:
         """Remove a guess with all that rests on it, and return it. The order of the nodes stays topological."""
@@ -162,8 +187,10 @@ class Search:
         for pair in pairs:
             if pair in self._reasons and guess in self._reasons[pair].guesses:
                 del self._reasons[pair]
-                for _, target, link in self._edges(pair):
-                    del self._supposed[target][link]
+                for source, target, link in self._edges(pair):
+                    del self._supposed[target][source][link]
+                    if not self._supposed[target][source]:
+                        del self._supposed[target][source]
         return pairs[0]
 
     def _move_ahead(self, source: int, target: int) -> None:
@@ -173,9 +200,8 @@ class Search:
         self._spend(len(between) // 8)  # shifting a node is that much cheaper than visiting it
         for place, node in enumerate(between, first):
             self._order[place], self._place[node] = node, place
-        for transaction in {node // self._width for node in moved if node % self._width}:
-            if transaction + 1 < len(self._first_step):
-                self._disturbed.update(self._key[self._first_step[transaction] : self._first_step[transaction + 1]])
+        transactions = (node // self._width for node in moved if node % self._width)
+        self._moved.update(transaction for transaction in transactions if transaction + 1 < len(self._first_step))
 
     def _spend(self, steps: int) -> None:
         if not self._meter.spend(steps):

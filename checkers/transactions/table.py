@@ -34,6 +34,7 @@ class Transactions:
 
     def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter, dirty: bool = False) -> None:
         self.history, self.loops, self.is_dirty = history, loops, dirty
+        self._steps: dict[int, list[TransactionStep]] = {}
         scanned = _scanned(history, loops) if are_lists else None
         self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
         require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
@@ -79,7 +80,9 @@ class Transactions:
 
     def steps(self, transaction: int) -> list[TransactionStep]:
         """Return the steps as they were recorded."""
-        return steps_of(self.operation(transaction), self.table.are_lists)
+        if transaction not in self._steps:
+            self._steps[transaction] = steps_of(self.operation(transaction), self.table.are_lists)
+        return self._steps[transaction]
 
     def step(self, step: int) -> TransactionStep:
         transaction = self.owner(step)
