@@ -15,6 +15,7 @@ from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.systems import recipes, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
+from splitbrain.harness.systems.stored import decode_stored
 
 _TIMEOUT_S = 5.0
 _PROMISES = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
@@ -120,8 +121,8 @@ class EtcdClient:
 
 
 class _Entry(Struct):
-    value: bytes
     version: int
+    value: bytes = b""  # the gateway omits an empty value
 
 
 class _Range(Struct):
@@ -130,7 +131,7 @@ class _Range(Struct):
     @property
     def register(self) -> Versioned:
         """The register that was asked for: null, at version 0, if it was never written."""
-        return Versioned(json.decode(self.kvs[0].value), self.kvs[0].version) if self.kvs else Versioned(None, 0)
+        return Versioned(decode_stored(self.kvs[0].value), self.kvs[0].version) if self.kvs else Versioned(None, 0)
 
 
 class _Response(Struct):

@@ -17,6 +17,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems import recipes
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
+from splitbrain.harness.systems.stored import decode_stored
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection
@@ -122,7 +123,7 @@ class NatsClient:
         self._jetstream: JetStreamContext | None = None
 
     async def read(self, key: object) -> object:
-        return (await self._find(key))[0]
+        return decode_stored((await self._find(key))[0])
 
     async def write(self, key: object, value: object) -> None:
         await (await self._bucket()).put(str(key), json.encode(value))
@@ -132,9 +133,9 @@ class NatsClient:
 
         bucket = await self._bucket()
         for _ in range(recipes.ATTEMPTS):
-            value, revision = await self._find(key)
-            if value != old:
-                return Mismatch(value)
+            raw, revision = await self._find(key)
+            if raw != json.encode(old):
+                return Mismatch(decode_stored(raw))
             try:
                 await bucket.update(str(key), json.encode(new), last=revision)
             except KeyWrongLastSequenceError:
@@ -142,8 +143,8 @@ class NatsClient:
             return True
         raise Definite("others were faster")
 
-    async def _find(self, key: object) -> tuple[object, int]:
-        """Return the value of a key, and the revision of the bucket that wrote it.
+    async def _find(self, key: object) -> tuple[bytes, int]:
+        """Return the encoded value of a key, and the revision of the bucket that wrote it.
 
         This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
         """
@@ -158,11 +159,11 @@ class NatsClient:
         except NotFoundError as error:
             # The reply to a direct read has no error code, but only a server that has the stream sends one.
             if self._direct or error.err_code == _NO_MESSAGE_FOUND:
-                return None, 0
+                return b"null", 0
             raise Definite(str(error.description)) from error
         if message.subject != subject:
             raise Definite("the reply is for another key")
-        return json.decode(message.data or b"null"), message.seq or 0
+        return message.data or b"", message.seq or 0
 
     async def _bucket(self) -> KeyValue:
         """Return the bucket.

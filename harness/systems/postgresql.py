@@ -16,6 +16,7 @@ from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.systems import recipes, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
+from splitbrain.harness.systems.stored import decode_stored
 
 _TIMEOUT_S = 5.0
 _ROLES = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
@@ -106,7 +107,7 @@ class PostgresClient:
 
     def read(self, key: object) -> Versioned:
         rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_quoted(key)}")
-        return Versioned(json.decode(rows[0][0]), int(rows[0][1])) if rows else Versioned(None, 0)
+        return Versioned(decode_stored(rows[0][0]), int(rows[0][1])) if rows else Versioned(None, 0)
 
     def write(self, key: object, value: object) -> Versioned:
         insert = f"INSERT INTO registers VALUES ({_quoted(key)}, {_quoted(value)}) ON CONFLICT (key)"

@@ -5,27 +5,34 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from msgspec import json
+from splitbrain.harness.systems.client import Definite, Indefinite
+from splitbrain.harness.systems.recipes import appended
+from splitbrain.harness.systems.stored import decode_stored
 
 WORKLOADS = ("list-append", "rw-register")
 Steps = Sequence[Sequence[Any]]
 
 
 def executed(steps: Steps, snapshot: Mapping[Any, Any]) -> tuple[Steps, dict[Any, Any]]:
-    """Return the steps with what they read in a snapshot, and the new value of each key that they write."""
+    """Return the steps with what they read in a snapshot, and the new value of each key that they write.
+
+    Raises `Definite` if a step appends to a value that is not a list.
+    """
     done: list[Sequence[Any]] = []
     changed: dict[Any, Any] = {}
     for action, key, value in steps:
         held = changed.get(key, snapshot.get(key))
         if action != "r":
-            changed[key] = [*(held or ()), value] if action == "append" else value
+            changed[key] = appended(held, value) if action == "append" else value
         done.append((action, key, held if action == "r" else value))
     return done, changed
 
 
 def decoded(text: bytes | None) -> object:
     """Return a stored value: JSON, or a list to which each element was appended as a comma and JSON."""
-    return json.decode(b"[%s]" % text[1:] if text and text.startswith(b",") else text or b"null")
+    if text and text.startswith(b",") and isinstance(elements := decode_stored(b"[%s]" % text[1:]), list):
+        return elements
+    return decode_stored(text)
 
 
 async def on_raft(transaction: Callable[[Steps], Awaitable[list[Any] | None]], steps: Steps) -> Steps | bool:
@@ -39,4 +46,7 @@ async def on_raft(transaction: Callable[[Steps], Awaitable[list[Any] | None]], s
         for key, new in executed(steps, old)[1].items()
     ]
     found = await transaction([*reads, *updates])
-    return found is not None and executed(steps, dict(zip(keys, found, strict=False)))[0]
+    try:
+        return found is not None and executed(steps, dict(zip(keys, found, strict=False)))[0]
+    except Definite as error:  # the updates have already been committed
+        raise Indefinite(str(error)) from error

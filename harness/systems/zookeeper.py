@@ -20,6 +20,7 @@ from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.systems import recipes
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
+from splitbrain.harness.systems.stored import decode_stored
 
 _TIMEOUT_S = 5.0
 _ASK_S = 0.1
@@ -104,10 +105,15 @@ class ZooKeeperClient:
         self._syncs = syncs
 
     def read(self, key: object) -> Versioned:
+        raw, version = self._get(key)
+        return Versioned(decode_stored(raw), version)
+
+    def _get(self, key: object) -> tuple[bytes, int]:
+        """Return the encoded value of a register, and its version."""
         if self._syncs:
             self._client.sync_async("/").get(timeout=_TIMEOUT_S)
         found = _answer(self._client.get_async(_path(key)))
-        return Versioned(json.decode(found[0]), found[1].version + 1) if found else Versioned(None, 0)
+        return (found[0] or b"", found[1].version + 1) if found else (b"null", 0)
 
     def write(self, key: object, value: object) -> Versioned:
         while (written := self._replace(key, value, -1) or self._create(key, value)) is None:
@@ -116,10 +122,10 @@ class ZooKeeperClient:
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
         for _ in range(recipes.ATTEMPTS):
-            found = self.read(key)
-            if found.value != old:
-                return Mismatch(*found)
-            if written := self._replace(key, new, found.version - 1) if found.version else self._create(key, new):
+            raw, version = self._get(key)
+            if raw != json.encode(old):
+                return Mismatch(decode_stored(raw), version)
+            if written := self._replace(key, new, version - 1) if version else self._create(key, new):
                 return written
         raise Definite("others were faster")
 

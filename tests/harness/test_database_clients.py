@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain import Definite, Mismatch, NodeLocation
 from splitbrain.harness.systems.nats import Nats, NatsClient
-from splitbrain.harness.systems.redis import RedisClient
+from splitbrain.harness.systems.redis import Link, RedisClient
 from waiting import eventually
 
 
@@ -85,3 +85,32 @@ def test_a_cas_of_redis_succeeds_exactly_if_the_value_was_replaced(stored, expec
         client.write("key", stored)
         assert client.cas("key", expected, 2) == result
         assert client.read("key") == after
+
+
+def test_redis_returns_a_corrupt_value_and_no_cas_replaces_it(tmp_path):
+    with (
+        serving(tmp_path, "redis-server", ["--bind", "127.0.0.1"], "Ready to accept") as node,
+        closing(RedisClient(node, reads_here=False)) as client,
+        closing(Link(node.address, node.port)) as link,
+    ):
+        for text in ("\0\0", ""):
+            link.ask("SET", "key", text)
+            assert [client.cas("key", old, 2) for old in (None, 1, text)] == [Mismatch(text)] * 3
+            assert client.read("key") == text
+            assert client.transact([("r", "key", None)]) == [("r", "key", text)]
+
+
+@pytest.mark.parametrize("reads", ["leader", "direct"])
+def test_nats_returns_a_corrupt_value_and_no_cas_replaces_it(nats_node, reads):
+    import nats
+
+    async def store(text):
+        async with await nats.connect(f"nats://{nats_node.address}:{nats_node.port}") as connection:
+            await connection.jetstream().publish("$KV.registers.1", text.encode())
+
+    Nats(tuning={"reads": reads}).form([nats_node])
+    for text in ("\0\0", ""):
+        asyncio.run(store(text))
+        operations = [("cas", 1, None, 2), ("cas", 1, 1, 2), ("cas", 1, text, 2), ("read", 1)]
+        results = [call_nats(nats_node, *operation, direct=reads == "direct") for operation in operations]
+        assert results == [*[Mismatch(text)] * 3, text]
