@@ -54,7 +54,7 @@ def _bare(found: object) -> object:
 
 def _checked(value: object, empty: object, is_valid: Callable[[Any], bool]) -> Any:  # noqa: ANN401 - as `is_valid` says
     """Return the value that an update starts from: `empty` if there is none. Raises `Definite` if it is corrupt."""
-    if value is None:
+    if not value:  # a user's client may read a missing key as 0 or ""
         return empty
     if not is_valid(value):
         raise Definite(CORRUPT)
@@ -90,9 +90,9 @@ def _enqueue(values: object, value: object) -> tuple[object, None]:
 
 
 def _dequeue(values: object) -> tuple[object, object]:
-    if not isinstance(values, list | tuple):  # missing or corrupt
-        return values, values
-    return (values[1:], values[0]) if values else (values, None)
+    if not values:
+        return values, None
+    return (values[1:], values[0]) if isinstance(values, list | tuple) else (values, values)
 
 
 def _generate(last: object) -> tuple[object, object]:
@@ -120,11 +120,11 @@ def _transfer(balances: object, source: str, target: str, amount: int) -> tuple[
 
 KEYED: Mapping[str, Recipe] = {
     "add": _enqueue,
-    "members": lambda members: (members, [] if members is None else members),
+    "members": lambda members: (members, members or []),
     "enqueue": _enqueue,
     "dequeue": _dequeue,
     "increase": lambda total, amount: (_checked(total, 0, _is_number) + amount, None),
-    "total": lambda total: (total, 0 if total is None else total),
+    "total": lambda total: (total, total or 0),
     "acquire": _acquire,
     "release": _release,
 }
@@ -132,7 +132,7 @@ RECIPES: Mapping[str, Recipe] = {
     **KEYED,
     "generate": _generate,
     "transfer": _transfer,
-    "balances": lambda balances: (balances, {} if balances is None else balances),
+    "balances": lambda balances: (balances, balances or {}),
 }
 WORKLOADS = ("set", "set-full", "queue", "total-queue", "counter", "unique-ids", "lock", "bank")
 """The workloads that a system with `read` and `cas` serves by these recipes."""

@@ -16,7 +16,7 @@ from splitbrain.harness.systems.stored import decode_stored
 from splitbrain.harness.systems.zookeeper import ZooKeeperClient
 
 NODE = NodeLocation("n1", "127.0.0.1", 1, "data")
-CORRUPT = ["\0\0", "ab", "", False]
+CORRUPT = ["\0\0", "ab", True]
 READS = [("members", 1), ("total", 1), ("dequeue", 1), ("balances",)]
 UPDATES = [("add", 1, 2), ("enqueue", 1, 2), ("increase", 1, 2), ("acquire", 1, "a"), ("release", 1, "a")]
 UPDATES += [("generate",), ("transfer", "a", "b", 1)]
@@ -39,9 +39,10 @@ def test_etcd_returns_a_corrupt_value(raw, monkeypatch):
     assert client.read(1) == Versioned(raw.decode(), 3)
     assert client.cas(1, 2, 3) == Mismatch(raw.decode(), 3)
     assert client.transact([("r", 1, None)]) == [("r", 1, raw.decode())]
-    with pytest.raises(Definite, match="corrupt"):
-        client.transact([("append", 1, 2)])
-    assert b"request_put" not in connection.request.call_args.args[2]
+    if raw:  # an update treats an empty value as a missing one
+        with pytest.raises(Definite, match="corrupt"):
+            client.transact([("append", 1, 2)])
+        assert b"request_put" not in connection.request.call_args.args[2]
 
 
 @pytest.mark.parametrize("raw", [b"1x", b""])
@@ -87,7 +88,7 @@ def test_a_recipe_that_updates_fails_on_a_corrupt_value(operation):
             carry_out(stored, operation)
 
 
-@pytest.mark.parametrize("stored", [[], [None], [None, "1"], [1, 1], [None, 1, 2]])
+@pytest.mark.parametrize("stored", [[None], [None, "1"], [1, 1], [None, 1, 2]])
 def test_a_malformed_lock_is_not_acquired(stored):
     with pytest.raises(Definite, match="corrupt"):
         carry_out(stored, ("acquire", 1, "a"))
