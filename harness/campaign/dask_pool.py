@@ -28,13 +28,17 @@ from splitbrain.harness.catalogue.run_files import Assignment
 from splitbrain.harness.environments.scratch import Scratch, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.store import save
+from splitbrain.harness.run import check_state
+from splitbrain.harness.run.check_state import CheckState
+from splitbrain.harness.store import CHECK_STATE, save
 from splitbrain.harness.version import VERSION
 
 _PREFIX = "splitbrain-worker-"
 _START_S = 20
 """How long to wait for a scheduler and a worker, which may have been started together with the campaign."""
 _TASKS_PER_THREAD = 2
+_FETCH_S = 10
+"""How long a campaign that is stopping waits for the result of a finished task."""
 
 
 class RemoteRun(msgspec.Struct, frozen=True):
@@ -75,6 +79,7 @@ def run_all(tasks: Iterable[Task], client: Client, whole: bool) -> Generator[Row
     """
     source = iter(tasks)
     in_flight: dict[str, Task] = {}
+    submitted: dict[str, Future] = {}
     futures = as_completed()
 
     def room() -> int:
@@ -86,15 +91,19 @@ def run_all(tasks: Iterable[Task], client: Client, whole: bool) -> Generator[Row
             key = f"{task.assignment.campaign}/{task.run.name}"
             in_flight[key] = task
             with _reaching(client):
-                futures.add(client.submit(run_remotely, task.assignment, task.limits, whole, key=key, retries=0))
+                submitted[key] = client.submit(run_remotely, task.assignment, task.limits, whole, key=key, retries=0)
+                futures.add(submitted[key])
 
     submit()
     try:
         for future in futures:
-            yield _bring_home(in_flight.pop(future.key), future, client)
+            yield _bring_home(in_flight.pop(future.key), submitted.pop(future.key), client)
             future.release()
             submit()
     finally:
+        with suppress(*_SCHEDULER_LOST):
+            for done in [future for future in submitted.values() if future.status == "finished"]:
+                _record_violation(in_flight[done.key], unpack(done.result(_FETCH_S)).row)
         with suppress(*_SCHEDULER_LOST):
             client.cancel(list(futures.futures))
         client.close()
@@ -160,12 +169,19 @@ def _bring_home(task: Task, future: Future, client: Client) -> Row:
         end = ProcessExit("crash", 0.0, f"no worker made it: {broken}")
         return row_of_exit(task.store, task.run, task.assignment, end)
     returned = unpack(packed)
+    _record_violation(task, returned.row)
     for name, content in returned.files.items():
-        if name not in ("row.json", "job.json"):
+        if name not in ("row.json", "job.json", CHECK_STATE):
             _write(task.run, name, content)
     row = msgspec.structs.replace(returned.row, run=str(task.run.relative_to(task.store)))
     save(task.run / "row.json", row)
     return row
+
+
+def _record_violation(task: Task, row: Row) -> None:
+    """Keep a resumed campaign from repeating a failed run whose files could not be saved here."""
+    if row.verdict is Outcome.INVALID or row.may_hide_failure:
+        check_state.write(task.run, CheckState.VIOLATION)
 
 
 def _write(run: Path, name: str, content: bytes) -> None:

@@ -150,3 +150,18 @@ def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_pa
     future = SimpleNamespace(status="lost", exception=lambda: None, result=lambda: packed)
     assert dask_pool._bring_home(task, future, client=None).verdict == "valid"
     assert (tmp_path / "results.json").exists()
+
+
+def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
+    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.catalogue.row_builder import row_of_killed
+    from splitbrain.harness.run import check_state
+
+    assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
+    task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
+    check_state.reserve(tmp_path)
+    (tmp_path / "history.jsonl").symlink_to("/dev/full")
+    packed = dask_pool.pack(dask_pool.RemoteRun(Rows()("invalid"), {"history.jsonl": b"{}", "results.json": b"{}"}))
+    with pytest.raises(OSError, match="No space left"):
+        dask_pool._bring_home(task, SimpleNamespace(exception=lambda: None, result=lambda: packed), client=None)
+    assert row_of_killed(tmp_path, tmp_path, assignment).may_hide_failure
