@@ -4,15 +4,17 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET
 
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
 from splitbrain.checkers.history.times import UNKNOWN_SPAN, Times, TimeSpan
 from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.reply_types import ReplySurvey
 
 MOST_ROWS = 100  # of a window; more are left out in the middle
 
@@ -39,6 +41,25 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
     return Verdict.VALID if seen else Verdict.UNKNOWN
 
 
+class AnomalyName(StrEnum):
+    """What went wrong in a violation of a built-in model. Signatures contain these texts, so they must not change."""
+
+    STALE_READ = "stale read"
+    LOST_WRITE = "lost write"
+    LOST_ELEMENT = "lost element"
+    DUPLICATE = "duplicated element"
+    UNEXPECTED_VALUE = "unexpected value"
+    OUT_OF_ORDER = "out of order"
+
+
+class ViolationSource(NamedTuple):
+    """What the check that found a violation was given. `survey` says which types of reply are corrupt."""
+
+    history: History
+    model: Model
+    survey: ReplySurvey
+
+
 @dataclass(frozen=True, kw_only=True)
 class Violation:
     """Why a history is not linearizable.
@@ -48,6 +69,8 @@ class Violation:
     were possible just before, and no others. `window` is a part of the prefix that is contradictory by itself, as
     `judge`, a model, confirms. It is the `shortest` if no further deletion leaves a contradiction. `span` is the time
     that the whole run took. The `sentence` says who did what, why that cannot be, and where it was recorded.
+
+    `anomaly` names what went wrong, if that is known. The `source` lets a caller look for further violations.
     """
 
     key: Key
@@ -59,6 +82,8 @@ class Violation:
     judge: Model
     shortest: bool = False
     span: TimeSpan = UNKNOWN_SPAN
+    anomaly: AnomalyName | None = None
+    source: ViolationSource | None = field(default=None, repr=False, compare=False)
 
     @property
     def rows(self) -> list[Operation]:
@@ -261,7 +286,8 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """The outcome of a check. `keys` has the result of each key if keys were checked separately.
+    """The outcome of a check. `keys` has the result of each key if keys were checked separately, and a second one
+    for a key that has both a corrupt reply and another violation.
 
     `reason` is one sentence. `why` says why that `engine` decided. A valid result has a `witness`: a linearization that
     was replayed against the model. An invalid one has a `violation`. `relevant` are the operations that the model
@@ -298,6 +324,16 @@ class Result:
             if name != "keys":
                 return super().__getattribute__(name)
             return vars(self).setdefault(name, tuple(chain(*self._deferred)))
+
+    def with_violation(self, violation: Violation) -> "Result":
+        """Return the result with another description of its violation, also in its reason and that of its key."""
+        old = self.violation
+        assert old is not None, "the result has a violation"
+        first, keys = vars(self).get("_deferred") or (None, self.keys)
+        keys = tuple(key.with_violation(violation) if key.violation is old else key for key in keys)
+        reason = self.reason.replace(old.statement, violation.statement)
+        result = replace(self, violation=violation, reason=reason, keys=keys)
+        return result if first is None else result._after_keys(first)
 
     @property
     def anomaly(self) -> IsolationAnomaly | None:

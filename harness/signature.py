@@ -1,23 +1,30 @@
 """The signature of a failure, by which two runs are recognised as the same bug. Pure.
 
-It has the check that failed, the rule that was violated and the shape of the failing window, and leaves out what chance
-decides: keys, values, times, processes, and which of several operations had seen the newer value. Two bugs that look
-alike to clients, such as two causes of stale reads, have the same signature. Baselines store signatures, so changing
-their text makes accepted failures look new.
+It has the check that failed, the rule that was violated and the shape of the counterexample. It leaves out what chance
+decides: keys, values, times, processes, log lines and paths. Two bugs that look alike to clients, such as two causes of
+stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted failures look
+new.
+
+Earlier releases gave each failed check one signature, made by other rules. That is its legacy signature, by which their
+baselines and artefacts still recognise it.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 import msgspec
 
 _VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
+_ENCLOSED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
+_MAX_MESSAGE_LENGTH = 2000
+_MAX_WORDS = 20
 
 
 class Signature(msgspec.Struct, frozen=True, order=True):
-    """The check that failed, the rule that was violated, and the shape of the failing window."""
+    """The check that failed, the rule that was violated, and the shape of the counterexample."""
 
     checker: str
     rule: str
@@ -34,8 +41,8 @@ class Identity(msgspec.Struct, frozen=True):
     shape: str = ""
 
 
-class FailedCheck(Protocol):
-    """A failed check of any version. Old results only say in words what was violated: they have no `identity`."""
+class Failure(Protocol):
+    """One violation in the results of any version. Old results only describe it in words: they have no `identity`."""
 
     @property
     def identity(self) -> Identity | None: ...
@@ -45,16 +52,48 @@ class FailedCheck(Protocol):
     def detail(self) -> str: ...
 
 
-def signature_of(checker: str, check: FailedCheck) -> Signature:
-    """Return the signature of a failed check."""
-    found = check.identity
-    if found is None:
+class FailedCheck(Failure, Protocol):
+    """The first violation that a check found, and the `others`. Results of earlier releases have no `legacy`."""
+
+    @property
+    def others(self) -> Sequence[Failure]: ...
+    @property
+    def legacy(self) -> Identity | None: ...
+
+
+def signature_of(checker: str, failure: Failure) -> Signature:
+    """Return the signature of one violation; of a failed check, that of its first."""
+    identity = failure.identity
+    if identity is None:
         from splitbrain.harness.run.printed_results import printed_identity
 
-        found = printed_identity(check.reason, check.detail)
-    return Signature(checker, found.rule, found.shape)
+        identity = printed_identity(failure.reason, failure.detail)
+    return Signature(checker, identity.rule, identity.shape)
+
+
+def all_signatures(checker: str, check: FailedCheck) -> list[Signature]:
+    """Return the signatures of all violations that a check found."""
+    return [signature_of(checker, failure) for failure in (check, *check.others)]
+
+
+def legacy_signature(checker: str, check: FailedCheck) -> Signature:
+    """Return the signature that earlier releases gave a failed check."""
+    legacy = check.legacy
+    return signature_of(checker, check) if legacy is None else Signature(checker, legacy.rule, legacy.shape)
+
+
+def plain_words(message: str, values: Collection[str] = ()) -> str:
+    """Return the ordinary words in the first line of a user's message, for a rule.
+
+    Drops what is quoted or in brackets, these `values`, and each word with a digit or a symbol, such as a path.
+    """
+    text, count = message.strip().partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
+    while count:  # brackets nest
+        text, count = re.subn(_ENCLOSED, " ", text)
+    words = (word.strip(",;:.!?") for word in text.split())
+    return " ".join([word for word in words if word not in values and re.sub("['_-]", "", word).isalpha()][:_MAX_WORDS])
 
 
 def without_details(words: str) -> str:
-    """Return words of a system or a user without what differs from run to run: numbers, names of nodes, quotations."""
+    """Return a message without numbers, names of nodes and quotations, for a legacy signature."""
     return re.sub(r"[\s,;:]+", " ", re.sub(_VARIABLE_PARTS, "", words)).strip()

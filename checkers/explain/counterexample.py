@@ -23,7 +23,7 @@ def counterexample(violation: Violation) -> Counterexample:
     """Return the violation as data."""
     rows, times = violation.rows, Times(violation.window, violation.span)
     left_out = len(violation.window) - len(rows)
-    rule, shape = broken_rule(rows, violation.blocked)
+    rule, shape = broken_rule(violation)
     return Counterexample(
         rule=rule,
         shape=shape,

@@ -34,9 +34,10 @@ from splitbrain.checkers.models.guard import BuiltInStep, UserStep, guarded, is_
 from splitbrain.checkers.models.replies import translated
 from splitbrain.checkers.models.reply_types import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
-from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason
+from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource, valid_reason
 
 IN_COLUMNS_FROM = 5_000  # operations of a witness
+MAX_DIAGNOSED_OPERATIONS = 10_000
 MOST_PROBED = 5
 WHOLE_STEPS, WHOLE_STEPS_MORE = 50_000, 10  # to check a history as a whole that was checked key by key; per operation
 IMPURE = "is its step pure, and does it read only the fields that `checkers.models.model` allows?"
@@ -109,13 +110,8 @@ def _by_model(
     unguarded, model = model, guarded(model)
     _require_known(history, model)
     with mistakes_named(model, history):
-        if isinstance(model.step, BuiltInStep):
-            types = ReplyTypes(survey or ReplySurvey(history, unguarded), model)
-            untyped = partial(_check, model=model, engine=engine, meter=meter)
-            typed = TypedCheck(history, model, types, meter, lambda part, every: untyped(part, all_keys=every))
-            result = typed.of_keys(all_keys)
-        else:
-            result = _check(history, model, engine, all_keys, meter)
+        source = ViolationSource(history, model, survey or ReplySurvey(history, unguarded))
+        result = _diagnosed(check_source(source, meter, engine, all_keys))
         if isinstance(model.step, UserStep):
             with suppress(SpentError):  # the verdict stands without it
                 probe(model, history.columns.kinds, _states_met(result, model))
@@ -124,6 +120,31 @@ def _by_model(
         if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
             return _with_drains_in_order(result, history, model, engine, meter)
         return result
+
+
+def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", all_keys: bool = False) -> Result:
+    """Return the result for a guarded model and a history that suits it. Its violation has no `anomaly` yet."""
+    history, model, survey = source
+    if isinstance(model.step, BuiltInStep):
+        untyped = partial(_check, model=model, engine=engine, meter=meter)
+        types = ReplyTypes(survey, model)
+        typed = TypedCheck(history, model, types, meter, lambda part, every: untyped(part, all_keys=every))
+        result = typed.of_keys(all_keys)
+    else:
+        result = _check(history, model, engine, all_keys, meter)
+    return result if result.violation is None else result.with_violation(replace(result.violation, source=source))
+
+
+def _diagnosed(result: Result) -> Result:
+    """Return the result with the anomaly of its violation named, unless that would take longer than the check."""
+    violation = result.violation
+    if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+        return result
+    from splitbrain.checkers.explain.diagnosis import Diagnoser
+
+    with suppress(SpentError):
+        return result.with_violation(Diagnoser(violation.source).diagnose(violation))
+    return result
 
 
 def _by_isolation(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:

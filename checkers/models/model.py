@@ -135,6 +135,8 @@ class Model(Hints):
     name: str
     initial: State
     step: Step
+    projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
+    """Set by `projected`: the name of the projection, in a tuple."""
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
     """The model as it was first made. `dataclasses.replace` passes it on, along with hints that may no longer fit."""
 
@@ -188,7 +190,8 @@ class Model(Hints):
             projected = project(name, operation)
             return state if projected is None else simpler.step(state, projected)
 
-        return Model(f"{self.name}, {name!r} only", simpler.initial, step, reads=self.reads, per_key=False)
+        title = f"{self.name}, {name!r} only"
+        return Model(title, simpler.initial, step, reads=self.reads, per_key=False, projected_to=(name,))
 
 
 RENAMED: Final = {

@@ -54,7 +54,7 @@ def register(initial: object = None) -> Model:
         reads=READS,
         overwrites=WRITES,
         single_value=True,
-        find_anomaly=stale_cells(_cell_access, lambda _: start, WRITES),
+        find_anomaly=stale_cells(cell_access, lambda _: start, WRITES),
     )
 
 
@@ -71,7 +71,7 @@ def cas_register(initial: object = None) -> Model:
         overwrites=WRITES,
         observes=saw_mismatch,
         single_value=True,
-        find_anomaly=stale_cells(_cell_access, lambda _: start, WRITES),
+        find_anomaly=stale_cells(cell_access, lambda _: start, WRITES),
         relaxed=Model(RELAXED, start, _relaxed_step, operations=READ_WRITE_CAS, reads=READS, observes=saw_mismatch),
     )
 
@@ -124,7 +124,7 @@ def _relaxed_step(value: State, operation: Operation) -> State | Illegal:
     return cas_argument(operation)[1]
 
 
-def _cell_access(operation: Operation) -> tuple[list[Update], list[Observation]]:
+def cell_access(operation: Operation) -> tuple[list[Update], list[Observation]]:
     """Return what an operation wrote, and what it observed if it returned."""
     one = operation
     if one.f == "write":

@@ -25,7 +25,7 @@ from splitbrain.harness.store import save, sync
 from splitbrain.harness.untrusted import BadRecord, Count, Integer
 
 
-class RunSummary(msgspec.Struct, frozen=True):
+class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
     """One run in a campaign's summary."""
 
     run: str
@@ -36,6 +36,7 @@ class RunSummary(msgspec.Struct, frozen=True):
     seconds: float
     cell: str
     ended: str
+    other_signatures: tuple[str, ...] = ()
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -125,6 +126,7 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
                 seconds=row.seconds,
                 cell=str(row.cell),
                 ended=row.ended,
+                other_signatures=tuple(map(str, row.signatures[1:])),
             )
             for row in rows
         ],

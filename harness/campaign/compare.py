@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from statistics import median
 
 import msgspec
 
-from splitbrain.harness.campaign.gate import FailureGroup, group_failures, signatures_of
+from splitbrain.harness.campaign.gate import FailureGroup, group_failures
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import COUNTED, Outcome, Row, counts_of
 from splitbrain.harness.signature import Signature
@@ -68,9 +68,8 @@ class RepeatedTest(msgspec.Struct, frozen=True):
 
 def compare(before: Sequence[Row], after: Sequence[Row]) -> Comparison:
     """Return what changed from one set of rows to another."""
-    old, current = signatures_of(before) - {None}, signatures_of(after) - {None}
-    failures = group_failures(after, (), old)
-    absent = [failure for failure in group_failures(before, (), current) if failure.signature not in current]
+    failures = group_failures(after, _occurs_in(before))
+    absent = [failure for failure in group_failures(before, _occurs_in(after)) if not failure.known]
     run_again = {row.cell for row in after if row.verdict.conclusive}
     gone = [
         failure
@@ -78,14 +77,37 @@ def compare(before: Sequence[Row], after: Sequence[Row]) -> Comparison:
         if any(row.cell in run_again for row in before if failure.signature in row.failures)
     ]
     return Comparison(
-        new=[failure for failure in failures if failure.signature not in old],
-        known=[failure for failure in failures if failure.signature in old],
+        new=[failure for failure in failures if not failure.known],
+        known=[failure for failure in failures if failure.known],
         gone=gone,
         not_run=[failure for failure in absent if failure not in gone],
         slower=list(_slowdowns(before, after)),
         counts_before=counts_of(before),
         counts_after=counts_of(after),
     )
+
+
+def _occurs_in(rows: Sequence[Row]) -> Callable[[Row, Signature | None], bool]:
+    """Return a function that says whether a failure of another run is also one of these runs.
+
+    Runs of earlier releases have only legacy signatures, so those are compared if either run is that old.
+    """
+    signatures = {signature for row in rows for signature in row.failures}
+    of_old_runs = {signature for row in rows if not row.legacy_signatures for signature in row.failures}
+    legacy = {signature for row in rows for signature in row.legacy_signatures}
+
+    def occurs(row: Row, signature: Signature | None) -> bool:
+        if signature is None:
+            return False
+        if signature in signatures:
+            return True
+        if not row.legacy_signatures:
+            return signature in legacy
+        checker = signature.checker
+        is_first = signature == next(other for other in row.signatures if other.checker == checker)
+        return is_first and any(old.checker == checker and old in of_old_runs for old in row.legacy_signatures)
+
+    return occurs
 
 
 def repeated_tests(rows: Iterable[Row]) -> list[RepeatedTest]:

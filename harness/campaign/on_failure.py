@@ -35,11 +35,12 @@ class FailureHook:
 
     def run_ended(self, row: Row, say: Callable[[str], None]) -> None:
         """Call the command if the run failed in a new way. Its errors are passed to `say`, never raised."""
-        if self._command is None or row.verdict is not Outcome.INVALID or self._known.issuperset(row.failures):
+        new = [signature for signature in row.failures if signature not in self._known]
+        if self._command is None or not new:
             return
         self.remember(row)
         with tempfile.TemporaryFile("w+", errors="replace") as output:
-            code = _call(self._command, variables(self._store, row), output)
+            code = _call(self._command, variables(self._store, row, new[0]), output)
             output.seek(0)
             for line in output.read().splitlines()[-_MOST_LINES:]:
                 say(f"--on-failure: {line}")
@@ -49,15 +50,16 @@ class FailureHook:
             say(f"--on-failure: exit code {code}")
 
 
-def variables(store: Path, row: Row) -> dict[str, str]:
-    """Return the environment variables that describe the failure to the command."""
+def variables(store: Path, row: Row, signature: Signature | None = None) -> dict[str, str]:
+    """Return the environment variables that describe the failure with that signature, by default the first."""
     run = store / row.run
     artefact = next((run / name for name in _ARTEFACTS if (run / name).exists()), run)
     return {
         "SPLITBRAIN_RUN": str(run),
         "SPLITBRAIN_ARTEFACT": str(artefact),
         "SPLITBRAIN_VERDICT": row.verdict.value,
-        "SPLITBRAIN_SIGNATURE": str(row.signature or ""),
+        "SPLITBRAIN_SIGNATURE": str(signature or row.signature or ""),
+        "SPLITBRAIN_SIGNATURES": "\n".join(map(str, row.signatures)),
         "SPLITBRAIN_REASON": row.reason,
         "SPLITBRAIN_SEED": str(row.seed),
         "SPLITBRAIN_CELL": str(row.cell),

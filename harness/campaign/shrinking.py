@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import shlex
 import tempfile
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
+from splitbrain.harness.campaign import own_files
 from splitbrain.harness.campaign.audit import audit
+from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import CampaignDirectory, clear
 from splitbrain.harness.campaign.gate import FailureGroup, group_failures
 from splitbrain.harness.campaign.plan import Plan
@@ -18,7 +20,6 @@ from splitbrain.harness.campaign.pool import end_process
 from splitbrain.harness.campaign.processes import ChildProcesses
 from splitbrain.harness.catalogue.facts import read_json
 from splitbrain.harness.run.shrink.summary import SHRUNK, SUMMARY, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import Say
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import own_code
@@ -31,7 +32,7 @@ _SLOWEST = 30
 """How much longer than its CPU time shrinking may take on a busy machine."""
 
 
-def shrink_failures(campaign: CampaignDirectory, plan: Plan, accepted: Collection[Signature], say: Say) -> None:
+def shrink_failures(campaign: CampaignDirectory, plan: Plan, accepted: Baseline, say: Say) -> None:
     """Shrink them within the plan's budget, the most frequent first. Each may use half of what is left."""
     failures, left_s = _unshrunk(campaign, accepted), plan.shrink.budget_s
     for place, failure in enumerate(failures):
@@ -43,33 +44,41 @@ def shrink_failures(campaign: CampaignDirectory, plan: Plan, accepted: Collectio
         left_s -= _shrink(inside(campaign.path, campaign.store / failure.example.run), failure, budget_s, plan, say)
 
 
-def _unshrunk(campaign: CampaignDirectory, accepted: Collection[Signature]) -> list[FailureGroup]:
+def _unshrunk(campaign: CampaignDirectory, accepted: Baseline) -> list[FailureGroup]:
     found = audit(campaign)
     # A row may name code. Only that of the campaign's own cells has the user's consent.
     cells = {cell for cell in found.definition.cells if cell.system == Raft.name}
-    return [
-        failure
-        for failure in group_failures((row for row in found.rows if row.cell in cells), accepted)
-        if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists()
-    ]
+    by_run: dict[str, FailureGroup] = {}  # a run has room for one shrunk failure
+    for failure in group_failures((row for row in found.rows if row.cell in cells), accepted.accepts):
+        if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists():
+            by_run.setdefault(failure.example.run, failure)
+    return list(by_run.values())
 
 
 def _shrink(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:
     """Shrink one run, and return the CPU seconds that it took."""
     small, cell = run / SHRUNK, failure.example.cell
-    clear(small)
+    _delete_shrunk(small)
     words = ["shrink", str(run), "--directory", str(small), "--budget", str(budget_s)]
-    words += ["--check", failure.signature.checker] if failure.signature else []
+    words += ["--signature", str(failure.signature)] if failure.signature else []
     words += shlex.split(" ".join(own_code(cell.system, cell.workload or "")))
     last_line = _call(words, budget_s * _SLOWEST + 60, plan.limits.memory_mb)
     summary = read_json(small / SUMMARY, Summary)
     if summary is None or summary.after is None:
-        clear(small)
+        _delete_shrunk(small)
         is_error = last_line.startswith("splitbrain: ")
         say(f"not shrunk: {last_line if is_error else f'not found again in the simulator within {budget_s:.3g} s'}")
         return budget_s
     say(f"shrunk: {summary.before.compared(summary.after)}: {small}")
     return summary.cpu_s
+
+
+def _delete_shrunk(directory: Path) -> None:
+    """Delete what an earlier attempt left, but no file of the user's."""
+    if directory.is_dir() and not directory.is_symlink():
+        own_files.delete(own_files.with_directory(directory, own_files.of_run(directory)))
+    else:
+        clear(directory)
 
 
 def _call(words: Sequence[str], wall_s: float, memory_mb: int) -> str:

@@ -25,7 +25,7 @@ from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
 from splitbrain.harness.nemesis.rows import FaultRow
-from splitbrain.harness.signature import Identity, Signature, signature_of
+from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_in
 from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer
 
@@ -44,17 +44,23 @@ class _Isolation(msgspec.Struct, frozen=True):
     level: str
 
 
-class _Check(msgspec.Struct, frozen=True):
-    verdict: Verdict
+class _Failure(msgspec.Struct, frozen=True):
     reason: str = ""
     detail: str = ""
     violation: object = None
-    isolation: _Isolation | None = None
 
     @property
     def identity(self) -> Identity | None:
         """What signatures are made from; None if an old version made the results."""
         return None if self.violation is None else converted(self.violation, Identity)
+
+
+class _Check(_Failure, frozen=True, kw_only=True):
+    verdict: Verdict
+    isolation: _Isolation | None = None
+    others: Sequence[_Failure] = ()
+    is_complete: bool = False
+    legacy: Identity | None = None
 
 
 class SavedResults(msgspec.Struct, frozen=True):
@@ -96,9 +102,35 @@ class SavedResults(msgspec.Struct, frozen=True):
 
     @property
     def signatures(self) -> tuple[Signature, ...]:
-        """The signatures of the checks that failed."""
-        failed = ((name, check) for name, check in self.checks.items() if check.verdict is Verdict.INVALID)
-        return tuple(signature_of(name, check) for name, check in failed)
+        """The signatures of all violations, check by check."""
+        return tuple(signature for name, check in self._failed_checks for signature in all_signatures(name, check))
+
+    @property
+    def legacy_signatures(self) -> tuple[Signature, ...]:
+        """The legacy signature of each failed check; none if an earlier release wrote these results."""
+        return tuple(legacy_signature(name, check) for name, check in self._failed_checks if check.legacy)
+
+    @property
+    def is_fully_checked(self) -> bool:
+        """Whether the run would be valid without the violations that it lists."""
+        return bool(self.checks) and all(
+            check.verdict is not Verdict.UNKNOWN and check.is_complete for check in self.checks.values()
+        )
+
+    def focused_on(self, signature: Signature | None) -> SavedResults:
+        """Return the results with the violation of that signature as the first of its check, if there is one."""
+        for name, check in self._failed_checks:
+            for index, other in enumerate(check.others):
+                if signature_of(name, other) == signature:
+                    others = [_Failure(check.reason, check.detail, check.violation), *check.others]
+                    del others[index + 1]
+                    focused = msgspec.structs.replace(check, **msgspec.structs.asdict(other), others=others)
+                    return msgspec.structs.replace(self, reason=other.reason, checks={**self.checks, name: focused})
+        return self
+
+    @property
+    def _failed_checks(self) -> list[tuple[str, _Check]]:
+        return [(name, check) for name, check in self.checks.items() if check.verdict is Verdict.INVALID]
 
     @property
     def fault_rows(self) -> list[FaultRow]:

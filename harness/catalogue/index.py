@@ -428,7 +428,7 @@ def _prepare(connection: sqlite3.Connection, path: Path | str) -> None:
 
 
 def _columns(row: Row) -> tuple[object, ...]:
-    signature = None if row.signature is None else str(row.signature)
+    signature = "\n".join(map(str, row.signatures or filter(None, [row.signature]))) or None
     return (
         *(row.run, row.campaign, row.cell.env, str(row.cell), row.seed),
         *(row.verdict.value, row.ended, signature, row.version, row.began),

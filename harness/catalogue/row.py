@@ -62,8 +62,9 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     `ended` says how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory` or `refused`.
     `faults` counts the proven faults of each kind. `keeps` says which files are left: `all`, `results` or `row`.
-    `signatures` are those of all failed checks, the first of which is `signature`. `system_version` is that of the
-    system under test, if it has one of its own.
+    `signatures` are those of all violations, the first of which is `signature`. `legacy_signatures` has one for each
+    failed check, unless an earlier release made the run. An invalid run `is_fully_checked` if it would be valid without
+    these violations. `system_version` is that of the system under test, if it has one of its own.
     """
 
     run: RunPath
@@ -76,6 +77,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     signature: Signature | None = None
     signatures: tuple[Signature, ...] = ()
+    legacy_signatures: tuple[Signature, ...] = ()
+    is_fully_checked: bool = False
     began: Moment
     seconds: Seconds
     version: str = ""

@@ -228,8 +228,13 @@ def _row_of_facts(store: Path, run: Path, assignment: Assignment, facts: Facts, 
 
 def _signatures(results: SavedResults) -> dict[str, Any]:
     """Return the fields of a row that say what failed."""
-    found = results.signatures
-    return {"signature": found[0] if found else None, "signatures": found}
+    signatures = results.signatures
+    return {
+        "signature": signatures[0] if signatures else None,
+        "signatures": signatures,
+        "legacy_signatures": results.legacy_signatures,
+        "is_fully_checked": results.is_fully_checked,
+    }
 
 
 def _row_of_single_run(store: Path, run: Path) -> Row | None:

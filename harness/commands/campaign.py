@@ -253,6 +253,7 @@ def _conduct(
     terminal: Terminal,
 ) -> Summary:
     """Run the campaign and return its summary."""
+    from splitbrain.harness.campaign.baseline import EMPTY
     from splitbrain.harness.campaign.on_failure import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
     from splitbrain.harness.campaign.shrinking import shrink_failures
@@ -265,7 +266,7 @@ def _conduct(
             hook = FailureHook(campaign.store, on_failure)
             summary = CampaignRunner(campaign, plan, executor, progress, hook).run()
             if summary.counts["invalid"] and plan.shrink.budget_s and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
-                accepted = judge.accepted if judge else ()
+                accepted = judge.accepted if judge else EMPTY
                 terminal.best_effort("shrinking", lambda: shrink_failures(campaign, plan, accepted, progress.say))
             terminal.best_effort("the morning report", lambda: write_morning_report(campaign))
         except (KeyboardInterrupt, Interrupted, EnvironmentFailure) as end:

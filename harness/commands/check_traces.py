@@ -11,7 +11,8 @@ from splitbrain.harness import untrusted
 from splitbrain.harness.catalogue.facts import read_results
 from splitbrain.harness.commands.console.terminal import Terminal, printable
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.judge import Check, invariants
+from splitbrain.harness.run.check import Check
+from splitbrain.harness.run.judge import invariants
 from splitbrain.harness.store import DEFINITION
 
 

@@ -6,7 +6,7 @@ Not responsible for what passes (`harness.campaign.gate`).
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
@@ -16,14 +16,15 @@ import msgspec
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import shell
 from splitbrain.harness.store import replace_file
 
 if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
+    from splitbrain.harness.campaign.baseline import Baseline
     from splitbrain.harness.campaign.directory import CampaignDirectory
     from splitbrain.harness.campaign.gate import GateDecision
     from splitbrain.harness.campaign.plan import Gate
     from splitbrain.harness.catalogue.row import Row
-    from splitbrain.harness.signature import Signature
 
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
 
@@ -95,7 +96,7 @@ class Judge:
         self._terminal = terminal
         self._reports = _parse_reports(options.report)
         _require_writable(options.write_baseline, options.to)
-        self._accepted = baseline.read(options.baseline) if options.baseline is not None else None
+        self.accepted = baseline.read(options.baseline) if options.baseline is not None else baseline.EMPTY
 
     def remove_reports(self) -> None:
         """Remove earlier reports of the kinds that it is to write. If it never decides, they would pass for its own."""
@@ -104,24 +105,37 @@ class Judge:
                 for path in to.glob(REPORTS[kind].replace("-1.", "-[0-9]*.")):
                     self._terminal.best_effort(str(path), path.unlink)
 
-    @property
-    def accepted(self) -> Collection[Signature]:
-        """The failures that the baseline accepts."""
-        return self._accepted.signatures() if self._accepted else ()
-
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> Judgement:
         """Return the decision on the campaign by these settings."""
         from splitbrain.harness.campaign.audit import audit
         from splitbrain.harness.campaign.gate import decide
 
-        found, accepted = audit(campaign), self._accepted
-        if accepted is None:
-            return Judgement(campaign, found.rows, decide(found.rows, gate, planned=found.planned))
-        if not accepted.every_check:
-            old = f"{self._options.baseline} accepts whatever else fails in a run beside a failure that it lists"
-            self._terminal.say(f"{old}: --write-baseline writes one that does not")
-        rows = accepted.comparable(found.rows)
-        return Judgement(campaign, found.rows, decide(rows, gate, accepted.signatures(), found.planned))
+        found = audit(campaign)
+        decision = decide(found.rows, gate, self.accepted, found.planned)
+        notices = [*self._notices(campaign), *decision.notices]
+        for notice in notices:
+            self._terminal.say(notice)
+        return Judgement(campaign, found.rows, msgspec.structs.replace(decision, notices=notices))
+
+    def _notices(self, campaign: CampaignDirectory) -> list[str]:
+        """Return how the baseline may excuse new failures, and how to rewrite it."""
+        path, entries = self._options.baseline, self.accepted.failures
+        unscoped, legacy = sum(entry.scope is None for entry in entries), sum(entry.legacy for entry in entries)
+        problems = []
+        if not self.accepted.every_check:
+            problems.append("accepts whatever else fails in a run beside a failure that it lists")
+        if unscoped:
+            problems.append(f"has unscoped entries ({unscoped} of {len(entries)}), which apply to whatever is tested")
+        if legacy:
+            problems.append(f"has entries from runs of an earlier release ({legacy} of {len(entries)})")
+        if not problems:
+            return []
+        file = shell(str(path))
+        command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
+        return [
+            f"{path} {' and '.join(problems)}, so it may excuse new failures. Rewrite it from a campaign of this "
+            f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
+        ]
 
     def report(self, made: Judgement) -> None:
         """Write the files that were asked for, and tell GitHub. If that fails, the decision stands all the same."""
@@ -134,7 +148,10 @@ class Judge:
         from splitbrain.harness.campaign import baseline
 
         if (path := self._options.write_baseline) is not None:
-            accepted = baseline.write(path, rows, self._accepted)
+            accepted = baseline.write(path, rows, self.accepted)
+            for entry in accepted.failures:
+                if entry not in self.accepted.failures:
+                    self._terminal.say(f"now accepted: {entry}")
             self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure")
 
     def _write_reports(self, made: Judgement) -> None:
@@ -149,7 +166,7 @@ class Judge:
                     for image in save_images(made.campaign.store, made.decision.failures, to):
                         self._terminal.say(f"wrote {image}")
                     continue
-                replace_file(path, _render(kind, made).encode(errors="replace"))
+                replace_file(path, _render(kind, made, self.accepted).encode(errors="replace"))
             except OSError as error:
                 raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
             self._terminal.say(f"wrote {path}")
@@ -199,12 +216,12 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
             raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
 
 
-def _render(kind: str, made: Judgement) -> str:
+def _render(kind: str, made: Judgement, accepted: Baseline) -> str:
     from splitbrain.harness.report import examples, junit, markdown, shrunk
 
     name, decision = made.campaign.name, made.decision
     if kind == "junit":
-        return junit.render(name, made.rows, decision, shrunk.shrunk_by_run(made.campaign.store, made.rows))
+        return junit.render(name, made.rows, decision, shrunk.shrunk_by_run(made.campaign.store, made.rows), accepted)
     if kind == "markdown":
         return markdown.gate_report(name, decision, examples.windows(made.campaign.store, decision.failures))
     document = {"campaign": name, **msgspec.to_builtins(decision)}

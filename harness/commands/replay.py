@@ -29,10 +29,10 @@ from splitbrain.harness.run.replay import (
     Difference,
     bisect_code,
     definition_of,
+    find_recurrence,
     first_difference,
     have_same_history,
     repeats,
-    same_failure,
     tally,
 )
 from splitbrain.harness.store import RunDirectory, create
@@ -206,8 +206,8 @@ class Replay:
         failure = failure_of(self.outcomes[0])
         if failure is None:
             return "the failure did not reproduce" if self.artefact.failure else "no failure, as recorded"
-        same = same_failure(self.artefact.failure, failure)
-        return f"{'the failure reproduced' if same else 'a different failure'}: {failure}"
+        same = find_recurrence(self.artefact.failure, self.outcomes[0])
+        return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
 
     def _object(self) -> dict[str, object]:
         return {

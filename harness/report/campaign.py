@@ -16,7 +16,7 @@ _MOST_CRASHES = 10
 
 def render(summary: Summary) -> list[str]:
     """Return the lines for each kind of failure, then the numbers. The verdict is apart, in `sentence`."""
-    failures = [line for runs in _by_signature(summary.runs) for line in _failure(runs)]
+    failures = [line for signature, runs in _by_signature(summary.runs) for line in _failure(signature, runs)]
     crashes = [f"{run.ended}: {run.run}" for run in summary.runs if run.verdict == "crash"][:_MOST_CRASHES]
     missing = [f"missing        {line}" for line in summary.missing[:_MOST_MISSING]]
     if len(summary.missing) > _MOST_MISSING:
@@ -52,15 +52,16 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
         for failure in decision.failures
         for line in (
             f"{failure.count} x {failure.title}{' (known)' if failure.known else ''}",
+            *(f"    also in these runs: {signature}" for signature in failure.also),
             f"    first in {failure.example.run}; to run again: {failure.example.command}",
             *(f"    {line}" for line in shrunk.get(failure.example.run, ()) if not failure.known),
         )
     ]
-    gone = [f"accepted, but no run had it: {signature}" for signature in decision.gone]
+    gone = [f"accepted, but no run had it: {entry}" for entry in decision.unused]
     width = max(len(finding.check) for finding in decision.findings)
     findings = [f"{finding.check:<{width}}  {finding.verdict}: {finding.reason}" for finding in decision.findings]
     word = "passed" if decision.passed else f"not passed ({decision.verdict})"
-    known = sum(failure.count for failure in decision.failures if failure.known)
+    known = decision.counts["invalid"] - decision.new_failures
     also = f"; {known} known failures" if known else ""
     last = f"gate {word}: {name}: {decision.statement}{also}"
     return list(map(terminal, [tested(decision), *failures, *gone, *findings, last]))
@@ -74,16 +75,20 @@ def tested(decision: GateDecision) -> str:
     return when + ", ".join([*names, *([f"shard {index} of {count}"] if count > 1 else [])])
 
 
-def _by_signature(runs: Sequence[RunSummary]) -> list[list[RunSummary]]:
-    """Return the invalid runs grouped by signature, the most frequent first."""
+def _by_signature(runs: Sequence[RunSummary]) -> list[tuple[str | None, list[RunSummary]]]:
+    """Return the invalid runs grouped by each signature of their first failed check, the most frequent first."""
     groups: dict[str | None, list[RunSummary]] = {}
     for run in runs:
         if run.verdict == "invalid":
-            groups.setdefault(run.signature, []).append(run)
-    return sorted(groups.values(), key=lambda group: (-len(group), str(group[0].signature)))
+            check = (run.signature or "").partition(":")[0]
+            others = [signature for signature in run.other_signatures if signature.startswith(f"{check}:")]
+            for signature in (run.signature, *others):
+                groups.setdefault(signature, []).append(run)
+    first = {run.signature for run in runs}
+    return sorted(groups.items(), key=lambda group: (-len(group[1]), group[0] not in first, str(group[0])))
 
 
-def _failure(runs: Sequence[RunSummary]) -> list[str]:
+def _failure(signature: str | None, runs: Sequence[RunSummary]) -> list[str]:
     first = runs[0]
-    title = first.signature or "invalid, without a signature"
+    title = signature or "invalid, without a signature"
     return [f"{len(runs)} x {title}", f"    first in {first.cell}, seed {first.seed}: {first.run}"]

@@ -24,6 +24,7 @@ from splitbrain.harness.store import PAGE
 
 _SLOWEST = 5
 _MOST_FLAKY = 10
+_NOT_FIRST = "This is not the first violation of the run. Its page shows all of them."
 _MOST_LINKS = 200
 
 Link = Callable[[str], str]
@@ -91,18 +92,19 @@ def _failure(failure: FailureGroup, night: Night, to: Link) -> str:
     ]
     return (
         f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> {text(failure.title)}</h3>'
-        f"<p>{text(example.reason)}</p>"
+        f"<p>{text(example.reason if failure.signature == example.signature else _NOT_FIRST)}</p>"
         f'<p><a href="{text(to(example.run))}">See seed {text(example.seed)}</a> of {text(example.cell)}. '
         f'<span class="note">First bad version: {text(since(failure, night.history))}.</span></p>'
-        + _shrunk(example, night, to)
+        + _shrunk(failure, night, to)
         + (f"<p>The other runs:</p>{marks(others[:_MOST_LINKS], to)}" if others else "")
         + commands([("run again", example.command)] if example.command else [])
         + "</section>"
     )
 
 
-def _shrunk(example: Row, night: Night, to: Link) -> str:
-    lines = "\n".join(map(text, shrunk_lines(night.campaign.store / example.run)))
+def _shrunk(failure: FailureGroup, night: Night, to: Link) -> str:
+    example = failure.example
+    lines = "\n".join(map(text, shrunk_lines(night.campaign.store / example.run, failure.signature)))
     address = text(to(f"{example.run}/{SHRUNK}"))
     return f'<p>Shrunk to <a href="{address}">this run</a>:</p><pre tabindex="0">{lines}</pre>' if lines else ""
 

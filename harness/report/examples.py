@@ -12,6 +12,7 @@ from splitbrain.harness.catalogue.facts import read_results
 from splitbrain.harness.report.shrunk import shrunk_lines
 from splitbrain.harness.report.text import timeline_lines
 from splitbrain.harness.run.shrink.summary import SHRUNK
+from splitbrain.harness.signature import Signature
 
 MOST = 5
 """The most kinds of failure that are shown in detail."""
@@ -19,22 +20,22 @@ MOST = 5
 _MOST_LINES = 40
 
 
-def windows(store: Path, failures: Iterable[FailureGroup]) -> dict[str, list[str]]:
-    """Return the lines that explain each example, by run: what it was shrunk to, or else its timeline and details."""
-    runs = (failure.example.run for failure in islice(failures, MOST))
-    return {run: lines for run in runs if (lines := _explanation(store / run))}
+def windows(store: Path, failures: Iterable[FailureGroup]) -> dict[int, list[str]]:
+    """Return the lines that explain each failure, numbered from 1: its shrunk run, or else its timeline and details."""
+    explanations = (_explanation(store / failure.example.run, failure.signature) for failure in islice(failures, MOST))
+    return {number: lines for number, lines in enumerate(explanations, 1) if lines}
 
 
-def _explanation(run: Path) -> list[str]:
-    if shrunk := shrunk_lines(run):
-        return [*_details(run / SHRUNK), *shrunk]
-    return [*_details(run), *timeline_lines(run)]
+def _explanation(run: Path, signature: Signature | None) -> list[str]:
+    if shrunk := shrunk_lines(run, signature):
+        return [*_details(run / SHRUNK, signature), *shrunk]
+    return [*_details(run, signature), *timeline_lines(run, signature)]
 
 
-def _details(run: Path) -> list[str]:
+def _details(run: Path, signature: Signature | None) -> list[str]:
     """Return the operations that contradict each other, and why."""
     results = read_results(run)
-    broken = results.checks.values() if results else ()
+    broken = results.focused_on(signature).checks.values() if results else ()
     check = next((check for check in broken if check.verdict is Verdict.INVALID and check.detail), None)
     return [] if check is None else [*check.detail.splitlines()[:_MOST_LINES], check.reason]
 
@@ -49,7 +50,7 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
 
     files = []
     for number, failure in enumerate(failures[:MOST], 1):
-        made = report(store / failure.example.run)
+        made = report(store / failure.example.run, signature=failure.signature)
         files.append(directory / f"failure-{number}.png")
         save_image(made.data, f"{failure.title}, seed {failure.example.seed}", files[-1])
     return files

@@ -11,18 +11,25 @@ from collections.abc import Mapping, Sequence
 from xml.etree import ElementTree
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.campaign.baseline import EMPTY, Baseline
 from splitbrain.harness.campaign.gate import Finding, GateDecision
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import xml as _text
 from splitbrain.harness.signature import Signature
 
 
-def render(name: str, rows: Sequence[Row], decision: GateDecision, shrunk: Mapping[str, Sequence[str]] = {}) -> str:
+def render(
+    name: str,
+    rows: Sequence[Row],
+    decision: GateDecision,
+    shrunk: Mapping[str, Sequence[str]] = {},
+    baseline: Baseline = EMPTY,
+) -> str:
     """Return the XML document. `shrunk` has the lines about small failures, by run."""
-    new = {failure.signature for failure in decision.failures if not failure.known}
     root = ElementTree.Element("testsuites", name=_text(name))
     runs = _add_suite(root, name, len(rows), sum(row.seconds for row in rows))
     for row in rows:
+        new = [failure for failure in row.failures if not baseline.accepts(row, failure)]
         _add_run(runs, row, new, shrunk.get(row.run, ()))
     _set_counts(runs)
     gate = _add_suite(root, f"{name} gate", len(decision.findings), 0.0)
@@ -42,16 +49,17 @@ def _set_counts(suite: ElementTree.Element) -> None:
         suite.set(attribute, str(len(suite.findall(f"testcase/{tag}"))))
 
 
-def _add_run(suite: ElementTree.Element, row: Row, new: set[Signature | None], shrunk: Sequence[str]) -> None:
+def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | None], shrunk: Sequence[str]) -> None:
     name = f"seed {row.seed}" if row.job is None else f"{row.job} seed {row.seed}"
     case = ElementTree.SubElement(
         suite, "testcase", classname=_text(str(row.cell)), name=_text(name), time=f"{row.seconds:.3f}"
     )
-    if row.verdict is Outcome.INVALID and not new & set(row.failures):
+    if row.verdict is Outcome.INVALID and not new:
         _add_outcome(case, "skipped", f"known: {row.signature}", "")
     elif row.verdict is Outcome.INVALID:
-        title = str(row.signature or "invalid, without a signature")
-        _add_outcome(case, "failure", title, title).text = _text("\n".join([row.reason, row.run, row.command, *shrunk]))
+        title = str(new[0] or "invalid, without a signature")
+        lines = [row.reason, *(f"also: {failure}" for failure in new[1:]), row.run, row.command, *shrunk]
+        _add_outcome(case, "failure", title, title).text = _text("\n".join(lines))
     elif row.verdict is Outcome.CRASH:
         _add_outcome(case, "error", row.ended, "crash").text = _text(f"{row.reason}\n{row.run}")
     elif row.verdict is not Outcome.VALID:

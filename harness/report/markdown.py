@@ -13,11 +13,12 @@ from splitbrain.harness.report.campaign import tested
 
 
 def gate_report(
-    name: str, decision: GateDecision, windows: Mapping[str, Sequence[str]] = {}, artefact: str | None = None
+    name: str, decision: GateDecision, windows: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
 ) -> str:
     """Return the report of a gate: the decision first, then the failures and all findings.
 
-    `windows` has the lines that explain an example, by run. `artefact` is the name under which CI keeps its image.
+    `windows` has the lines that explain each failure, by its number.
+    `artefact` is the name under which CI keeps the images.
     """
     word = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
@@ -25,10 +26,11 @@ def gate_report(
     lines += [f"{escape(decision.statement)}.", "", f"Runs: {counts}.", ""]
     lines += section("Failures", failure_table(decision.failures)) if decision.failures else []
     for number, failure in enumerate(decision.failures, 1):
-        if failure.example.run in windows:
-            lines += [f"### {number}. {escape(failure.title)}", "", *fenced(windows[failure.example.run]), ""]
-    if decision.gone:
-        lines += section("Accepted failures that no run had", [f"- {escape(str(one))}" for one in decision.gone])
+        if number in windows:
+            lines += [f"### {number}. {escape(failure.title)}", "", *fenced(windows[number]), ""]
+    if decision.unused:
+        lines += section("Accepted failures that no run had", [f"- {escape(str(entry))}" for entry in decision.unused])
+    lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
     if artefact and decision.failures:
         lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
     checks = [[finding.check, finding.verdict.value, finding.reason] for finding in decision.findings]

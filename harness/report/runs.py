@@ -47,7 +47,7 @@ def screen(store: Path, row: Row, results: SavedResults | None) -> list[str]:
         f"began          {moment(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
         *([f"campaign       {row.campaign}"] if row.campaign else []),
         f"verdict        {row.verdict}: {row.reason}",
-        *([f"signature      {row.signature}"] if row.signature else []),
+        *(f"signature      {signature}" for signature in row.failures if signature),
         *_checks(results),
         *_faults(row, results),
         *_operations(row),

@@ -11,6 +11,7 @@ from splitbrain.harness.catalogue.facts import read_json, read_test
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.shrink.summary import SHRUNK, SUMMARY, Summary
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import replay_command
 
 _MOST_LINES = 100
@@ -33,11 +34,11 @@ def summary_lines(summary: Summary) -> list[str]:
     ]
 
 
-def shrunk_lines(run: Path) -> list[str]:
-    """Return the lines about what a campaign has shrunk this run to; none if it has not."""
+def shrunk_lines(run: Path, signature: Signature | None = None) -> list[str]:
+    """Return the lines about what a campaign has shrunk this run to; none if it has not, or for another signature."""
     small = run / SHRUNK
     summary = None if small.is_symlink() else read_json(small / SUMMARY, Summary)
-    if summary is None:
+    if summary is None or signature not in (None, summary.recorded_signature):
         return []
     # The store may have moved, or come from anybody: no command is taken from it.
     summary = replace(summary, command=replay_command(str(small), read_test(small)))

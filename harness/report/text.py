@@ -12,6 +12,7 @@ from splitbrain.harness import escape
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.report.errors import error_lines
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.test import Test, own_code, replay_command
 
@@ -50,11 +51,11 @@ def render(test: Test, results: Results, run: Path) -> str:
     return "\n".join([*map(escape.terminal, lines), sentence(results)])
 
 
-def timeline_lines(run: Path) -> list[str]:
+def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
     """Return the timeline of a run under a title; nothing unless it failed."""
     from splitbrain.harness.run.timeline import timeline  # valid runs need not wait for the import
 
-    moments = timeline(run)
+    moments = timeline(run, signature)
     return ["timeline, * marks the evidence", *map(str, moments)] if moments else []
 
 
@@ -92,4 +93,11 @@ def _numbers(results: Results) -> list[str]:
         *(f"skipped        {name}: {reason}" for name, reason in results.skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
         *check_lines(results.checks, results.reason),
+        # The detail of the invariants already lists all that are violated.
+        *(
+            f"also found     {other.reason}"
+            for name, check in results.checks.items()
+            for other in check.others
+            if name != "invariants"
+        ),
     ]

@@ -16,7 +16,6 @@ import msgspec
 
 from splitbrain.checkers.formats import jsonl, open_binary
 from splitbrain.checkers.history import Event
-from splitbrain.checkers.result import Verdict
 from splitbrain.harness import untrusted
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -79,8 +78,7 @@ def artefact_of(test: Test, results: Results | None, events: Sequence[Event]) ->
 
 def failure_of(results: Results) -> Signature | None:
     """Return the signature of the first violated check; None if none was."""
-    violated = [(name, check) for name, check in results.checks.items() if check.verdict == Verdict.INVALID]
-    return signature_of(*violated[0]) if violated else None
+    return next((signature_of(name, check) for name, check in results.failed_checks.items()), None)
 
 
 def read_artefact(path: Path) -> Artefact:

@@ -5,33 +5,27 @@ A check that could not be made is `unknown`, so it can never come out as valid.
 
 from __future__ import annotations
 
-import traceback
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.explain.counterexample import counterexample
-from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
-from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.raft.invariants import check_invariants
-from splitbrain.checkers.result import Isolation, Result, Verdict, merge
+from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Node, Origin
-from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.specs import is_skipped
+from splitbrain.harness.run.check import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.client_errors import ErrorShare, error_shares
 from splitbrain.harness.run.exits import Exit, unexplained
+from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.oversight import never_served, served_before
 from splitbrain.harness.run.stalls import first_stall
 from splitbrain.harness.run.violation import (
-    AnyViolation,
     Standstill,
-    Told,
     broken_invariants,
     crashed,
     stalled,
@@ -39,8 +33,6 @@ from splitbrain.harness.run.violation import (
     unserved,
     unserved_meanwhile,
 )
-from splitbrain.harness.signature import Identity, without_details
-from splitbrain.harness.store import HISTORY
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test
@@ -78,24 +70,6 @@ class Findings(msgspec.Struct):
     began_ns: int | None = None
 
 
-class Check(msgspec.Struct, frozen=True):
-    """The outcome of one check.
-
-    `violation` is what makes it invalid, as data. `detail` says more, in many lines: the smallest window, for instance.
-    """
-
-    verdict: Verdict
-    reason: str
-    detail: str = ""
-    violation: AnyViolation | None = None
-    isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
-
-    @property
-    def identity(self) -> Identity | None:
-        """What signatures are made from; None if an old version made the results."""
-        return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
-
-
 _ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
 
 
@@ -125,28 +99,47 @@ class Results(msgspec.Struct, frozen=True):
     errors: Sequence[ErrorShare] = ()
     began_ns: int | None = None
 
+    @property
+    def failed_checks(self) -> dict[str, Check]:
+        return {name: check for name, check in self.checks.items() if check.verdict == Verdict.INVALID}
+
 
 def judge(
-    test: Test, findings: Findings, events: Sequence[Event], leader_changes: int | None, run: str = "RUN"
+    test: Test,
+    findings: Findings,
+    events: Sequence[Event],
+    leader_changes: int | None,
+    run: str = "RUN",
+    on_violation: Callable[[], None] = lambda: None,
 ) -> Results:
-    """Return the results of the run that is kept in the directory `run`."""
+    """Return the results of the run that is kept in the directory `run`.
+
+    Calls `on_violation` once the run is known to be invalid, before any further check that may take long.
+    """
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
     exits = unexplained(findings.exits or (), recorded_faults(events))
     if findings.interference is None and (foreign := [one for one in exits if not one.is_crash]):
         findings = msgspec.structs.replace(findings, interference=str(foreign[0]))
-    checks = {
-        "linearizable": _linearizable(test, events),
-        **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
+    liveness = {
         "recovery": _recovery(test, findings, events),
         **({"exits": _exits(exits)} if findings.exits is not None else {}),
+    }
+    if any(check.verdict is Verdict.INVALID for check in liveness.values()):
+        on_violation()
+    checks = {
+        "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
+        **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
+        **liveness,
         "nemesis": _nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
         "stats": _stats(test, events, findings.blocking),
     }
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
         checks |= {name: _with_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     verdict = merge(check.verdict for check in checks.values())
+    if verdict is Verdict.INVALID:
+        on_violation()
     # The reason is that of the first check with the merged verdict; but what aborted the run comes before everything.
     first = [checks["recovery"]] if findings.failure is not None else []
     reason = next(check.reason for check in (*first, *checks.values()) if check.verdict == verdict)
@@ -178,40 +171,17 @@ def count_operations(events: Sequence[Event]) -> dict[str, int]:
     return {"total": types["invoke"], "ok": types["ok"], "fail": types["fail"], "info": types["invoke"] - ended}
 
 
-def _linearizable(test: Test, events: Sequence[Event]) -> Check:
-    try:
-        history = History.of_events(events, HISTORY)
-        result = test.new_workload().check(history, Budget(seconds=test.check_limit_s))
-        if not isinstance(result, Result):
-            raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
-    except ModelError as error:  # replies that do not fit the model
-        return Check(Verdict.UNKNOWN, str(error))
-    except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
-        return _crashed(error)
-    if result.isolation is not None and (result.anomaly is None) != (result.verdict is Verdict.INVALID):
-        detail = result.anomaly.table() if result.anomaly else ""
-        return Check(result.verdict, result.reason, detail, result.anomaly, result.isolation)
-    if result.violation is not None:
-        return Check(result.verdict, result.reason, result.violation.table(), counterexample(result.violation))
-    told = Told(without_details(result.reason)) if result.verdict is Verdict.INVALID else None
-    return Check(result.verdict, result.reason, violation=told)
-
-
 def invariants(traces: Path, nodes: Sequence[Node]) -> Check:
     """Check Raft's invariants over the traces of the nodes."""
     try:
         outcome = check_invariants(traces, nodes)
     except Exception as error:  # noqa: BLE001 - as above
-        return _crashed(error)
-    violation = broken_invariants(outcome.violations) if outcome.violations else None
-    return Check(outcome.verdict, outcome.reason, outcome.render(), violation)
-
-
-def _crashed(error: BaseException) -> Check:
-    """Return an unknown result: a check that crashed proves nothing."""
-    trace = traceback.format_exc()
-    how = OUT_OF_MEMORY if is_out_of_memory(trace) else "the checker crashed"
-    return Check(Verdict.UNKNOWN, f"{how}: {error!r}", trace)
+        return crashed_check(error)
+    if not outcome.violations:
+        return Check(outcome.verdict, outcome.reason, outcome.render())
+    first = Failure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
+    others = [Failure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
+    return failed_check([first, *others])
 
 
 def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
@@ -250,8 +220,8 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
 
 def _exits(exits: Sequence[Exit]) -> Check:
     """Check that no node crashed, given the exits that no fault explains."""
-    if crash := next((one for one in exits if one.is_crash), None):
-        return Check(Verdict.INVALID, str(crash), violation=crashed(crash))
+    if crashes := [Failure(str(crash), "", crashed(crash)) for crash in exits if crash.is_crash]:
+        return failed_check(crashes)
     return Check(Verdict.UNKNOWN, str(exits[0])) if exits else Check(Verdict.VALID, "no node crashed")
 
 
@@ -262,7 +232,7 @@ def _with_lease_caveat(check: Check) -> Check:
 
 
 def _standstill(found: Standstill) -> Check:
-    return Check(Verdict.INVALID, found.sentence, violation=found)
+    return failed_check([Failure(found.sentence, "", found)])
 
 
 def _stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:

@@ -22,7 +22,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run.artefact import Artefact, failure_of
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test, with_schedule
 from splitbrain.harness.untrusted import BadRecord, require_file
@@ -166,17 +166,31 @@ class Tally(msgspec.Struct, frozen=True):
 
 def tally(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
     """Return the tally of these replays of a run that failed like `failure`."""
-    same = [same_failure(failure, failure_of(results)) for results in outcomes if results.verdict == Verdict.INVALID]
+    invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
+    same = [find_recurrence(failure, results) is not None for results in invalid]
     conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
     low, high = interval(sum(same), conclusive)
     return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
 
 
-def same_failure(recorded: Signature | None, found: Signature | None) -> bool:
-    """Return whether both violate the same rule; if nothing was recorded to compare with, any failure does."""
-    if recorded is None or found is None:
-        return found is not None
-    return (recorded.checker, recorded.rule) == (found.checker, found.rule)
+def find_recurrence(
+    recorded: Signature | None, results: Results, same_shape: bool = False, may_be_legacy: bool = True
+) -> Signature | None:
+    """Return the signature of a violation of the recorded rule, if there is one. If none was recorded, any counts.
+
+    If the recorded signature `may_be_legacy`, it also stands for the first violation of its check.
+    """
+    if recorded is None:
+        return failure_of(results)
+    name = recorded.checker
+    if (check := results.failed_checks.get(name)) is None:
+        return None
+
+    def is_same(signature: Signature) -> bool:
+        return signature == recorded if same_shape else signature.rule == recorded.rule
+
+    first = signature_of(name, check) if may_be_legacy and is_same(legacy_signature(name, check)) else None
+    return next(filter(is_same, all_signatures(name, check)), first)
 
 
 def interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:
@@ -192,8 +206,7 @@ def bisect_code(failure: Signature | None, outcomes: Sequence[Results]) -> int:
 
     Comparing the check is enough: one bug may look different from version to version.
     """
-    found = [failed for results in outcomes if (failed := failure_of(results)) is not None]
-    if any(failure is None or one.checker == failure.checker for one in found):
+    if any(failure is None or name == failure.checker for results in outcomes for name in results.failed_checks):
         return BAD
     valid = bool(outcomes) and all(results.verdict == Verdict.VALID for results in outcomes)
     return GOOD if valid else CANNOT_TELL

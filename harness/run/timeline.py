@@ -21,6 +21,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.catalogue.facts import SavedResults, SavedTest, converted, read_results, read_test
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.untrusted import LARGEST, BadRecord, Integer, node_files, require_file
 
@@ -46,10 +47,10 @@ class Moment(msgspec.Struct, frozen=True):
         return f"{'*' if self.is_evidence else ' '} {self.time_s:8.3f} s  {self.kind:<9}  {self.text}"
 
 
-def timeline(run: Path, check: str | None = None) -> list[Moment]:
-    """Return what led to the violation of that check, by default of the first that failed; nothing if none did."""
-    results = read_results(run)
-    if results is None or (violation := _violation(results, check)) is None:
+def timeline(run: Path, signature: Signature | None = None) -> list[Moment]:
+    """Return what led to the violation with that signature, by default the first; nothing if there is none."""
+    results, check = read_results(run), signature.checker if signature else None
+    if results is None or (violation := _violation(results.focused_on(signature), check)) is None:
         return []
     verdict = _verdict(violation, results.origin)
     end_s = math.inf if verdict is None else verdict.time_s

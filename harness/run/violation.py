@@ -1,11 +1,12 @@
 """What made a check fail, as data: the `violation` of a check in `results.json`.
 
 Each kind has a `rule` and perhaps a `shape`, of which signatures consist. Baselines keep these, so they never change;
-sentences may.
+sentences may. A `legacy_rule` is the rule that earlier releases gave the same violation.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 import msgspec
@@ -51,12 +52,14 @@ class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_fiel
     unserved_count: int = 0
     lasting: Sequence[str] = ()
     time_ns: int | None = None
+    legacy_rule: str | None = None
 
 
 class Told(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
     """A violation that only a sentence explains: a crash, or one from a workload of the user's own."""
 
     time_ns: int | None = None
+    legacy_rule: str | None = None
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | Standstill | Told
@@ -70,12 +73,14 @@ def broken_invariants(found: Sequence[InvariantViolation]) -> BrokenInvariants:
 
 def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
     """Return that the cluster was not healthy in time. `last` is what came before: a fault that was healed, say."""
+    rule, joined = f"liveness the cluster was not healthy s after the last {last}", Problem.joined([problem])
     return _standstill(
-        f"liveness the cluster was not healthy s after the last {last} {Problem.joined([problem]).rule}",
+        f"{rule} {joined.rule}",
         f"the cluster did not recover. {limit_s:g} s after the last {last} it was not healthy: {problem}.",
         keys,
         limit_s,
         problem=str(problem),  # a `Problem` cannot be encoded
+        legacy_rule=f"{rule} {joined.legacy_rule}".strip(),
     )
 
 
@@ -83,11 +88,13 @@ def unserved(keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
     """Return that a healthy cluster did not serve these keys in time."""
     names = ", ".join(map(str, keys[:_KEYS_NAMED]))
     more = f" (and {len(keys) - _KEYS_NAMED} more)" if len(keys) > _KEYS_NAMED else ""
+    rule = f"liveness keys were not served s after the last {last}"
     return _standstill(
-        f"liveness keys were not served s after the last {last} {without_details(names)}",
+        rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last} {_count(keys)} not served: {names}{more}.",
         keys,
         limit_s,
+        legacy_rule=f"{rule} {without_details(names)}".strip(),
     )
 
 
@@ -117,8 +124,11 @@ def stalled(stall: Stall, limit_s: float) -> Standstill:
 
 
 def crashed(crash: Exit) -> Told:
-    """Return that a node exited by itself. Its last words tell one cause from another."""
-    return Told(f"a node exited by itself {without_details(crash.ending.words or '')}".strip(), time_ns=crash.latest_ns)
+    """Return that a node exited by itself. Of its last log line, the rule has only the class of an exception."""
+    rule, words = "a node exited by itself", crash.ending.words or ""
+    exception = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", words)
+    legacy_rule = f"{rule} {without_details(words)}".strip()
+    return Told(f"{rule} {exception[0]}" if exception else rule, time_ns=crash.latest_ns, legacy_rule=legacy_rule)
 
 
 def _count(keys: Sequence[Key]) -> str:
@@ -132,6 +142,7 @@ def _standstill(
     limit_s: float,
     problem: str | None = None,
     lasting: Sequence[str] = (),
+    legacy_rule: str | None = None,
 ) -> Standstill:
     return Standstill(
         rule=rule.strip(),
@@ -141,4 +152,5 @@ def _standstill(
         unserved=keys[:MOST_KEYS],
         unserved_count=len(keys),
         lasting=lasting,
+        legacy_rule=legacy_rule,
     )

@@ -138,7 +138,11 @@ class Cluster(msgspec.Struct, frozen=True):
         for node in nodes:
             groups.setdefault(short(words[node] or "nothing", 500), []).append(node)
         return [
-            Problem(f"{', '.join(group)} {what}: {text}", f"ended and last printed {without_details(text)}".strip())
+            Problem(
+                f"{', '.join(group)} {what}: {text}",
+                rule="and a node exited",
+                legacy_rule=f"ended and last printed {without_details(text)}".strip(),
+            )
             for text, group in groups.items()
         ]
 
@@ -155,5 +159,8 @@ def _behind(statuses: Mapping[Node, NodeStatus], goals: dict[int, int]) -> Probl
     behind = [f"{node} ends at {status.last}" for node, status in statuses.items() if status.last < last]
     if not behind:
         return None
-    rule = f"the leader's log had entries but that of{' ends at' * len(behind)}"
-    return Problem(f"the leader's log had {last} entries, but that of {', '.join(behind)}", rule)
+    return Problem(
+        f"the leader's log had {last} entries, but that of {', '.join(behind)}",
+        rule="a follower did not catch up",
+        legacy_rule=f"the leader's log had entries but that of{' ends at' * len(behind)}",
+    )

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.stats import Statistics
+from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.signature import Signature
@@ -31,6 +32,11 @@ SEEN_BROKEN = 5
 
 BROKEN_TWICE = (*BROKEN, "--concurrency", "2n,10", "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}")
 """Two runs that fail in the same way, since five nodes have ten clients in both cells."""
+
+
+def accepting(*signatures: Signature) -> Baseline:
+    """Return a baseline without scopes, as earlier releases wrote it."""
+    return Baseline(1, [AcceptedFailure(signature) for signature in signatures], every_check=True)
 
 
 class Rows:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from night import CELL, STALE, figures
+from night import CELL, STALE, accepting, figures
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import PlannedRuns, decide
 from splitbrain.harness.campaign.plan import Coverage, Gate
@@ -38,34 +38,35 @@ def test_one_bug_is_one_row_however_often_it_shows(rows):
 
 def test_what_is_in_the_baseline_passes_and_is_said(rows):
     mixed = [*rows.many(300), *rows.many(300, "invalid")]
-    decision = decide(mixed, Gate(), {STALE})
+    decision = decide(mixed, Gate(), accepting(STALE))
     assert decision.passed
     assert finding(decision, "failures").reason == "no new failure; 300 known failures (1 in the baseline)"
     assert decision.statement.endswith("(0 of 300)"), "a known failure says nothing of what is not known"
 
 
 def test_another_failure_fails_it_beside_known_ones(rows):
-    decision = decide([*rows.many(5, "invalid"), rows("invalid", signature=LOST)], Gate(), {STALE})
+    decision = decide([*rows.many(5, "invalid"), rows("invalid", signature=LOST)], Gate(), accepting(STALE))
     assert decision.verdict is Verdict.INVALID
     assert decision.new_failures == 1
     assert [one.known for one in decision.failures] == [False, True]
 
 
 def test_every_failed_check_of_a_run_must_be_accepted(rows):
-    both = rows.many(2, "invalid", signatures=(STALE, LOST))
+    crash = Signature("exits", "a node exited by itself")
+    both = rows.many(2, "invalid", signatures=(STALE, crash))
     mixed = [*rows.many(5), rows("invalid"), *both]
-    decision = decide(mixed, Gate(), {STALE})
+    decision = decide(mixed, Gate(), accepting(STALE))
     assert decision.verdict is Verdict.INVALID
-    assert [(one.signature, one.known, one.count) for one in decision.failures] == [(LOST, False, 2), (STALE, True, 1)]
-    assert decide(mixed, Gate(), {STALE, LOST}).passed
+    assert [(one.signature, one.known, one.count) for one in decision.failures] == [(crash, False, 2), (STALE, True, 1)]
+    assert decide(mixed, Gate(), accepting(STALE, crash)).passed
 
 
 def test_an_accepted_failure_that_no_run_had_is_listed(rows):
-    assert decide([*rows.many(5), rows("invalid")], Gate(), {STALE, LOST}).gone == [LOST]
+    assert decide([*rows.many(5), rows("invalid")], Gate(), accepting(STALE, LOST)).gone == [LOST]
 
 
 def test_known_failures_alone_show_nothing(rows):
-    decision = decide(rows.many(5, "invalid"), Gate(), {STALE})
+    decision = decide(rows.many(5, "invalid"), Gate(), accepting(STALE))
     assert decision.verdict is Verdict.UNKNOWN
     assert finding(decision, "failures").reason == "no other run was conclusive; 5 known failures (1 in the baseline)"
 
@@ -79,7 +80,7 @@ def test_runs_of_several_versions_decide_on_none(rows, field):
 
 
 def test_a_failure_without_a_signature_is_never_known(rows):
-    assert decide([rows("invalid", signature=None)], Gate(), {STALE}).verdict is Verdict.INVALID
+    assert decide([rows("invalid", signature=None)], Gate(), accepting(STALE)).verdict is Verdict.INVALID
 
 
 def test_only_conclusive_runs_count_towards_the_rate(rows):

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
-from night import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, figures, summary
+from night import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline, read
 from splitbrain.harness.campaign.compare import compare
@@ -72,7 +72,9 @@ def mixed(rows, reason="it is invalid"):
 
 def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     night = mixed(rows, NASTY)
-    (tmp_path / "junit.xml").write_text(junit.render("night", night, decide(night, Gate(), {STALE})), encoding="utf-8")
+    (tmp_path / "junit.xml").write_text(
+        junit.render("night", night, decide(night, Gate(), accepting(STALE)), {}, accepting(STALE)), encoding="utf-8"
+    )
     runs, asked = junitparser.JUnitXml.fromfile(str(tmp_path / "junit.xml"))
     assert (runs.tests, runs.failures, runs.errors, runs.skipped) == (11, 1, 1, 6)
     results = [case.result[0] if case.result else None for case in runs]
@@ -83,7 +85,7 @@ def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     (failure,) = [result for result in results if isinstance(result, junitparser.Failure)]
     assert failure.type == "recovery: a < b | c"
     assert asked.failures == sum(
-        finding.verdict != Verdict.VALID for finding in decide(night, Gate(), {STALE}).findings
+        finding.verdict != Verdict.VALID for finding in decide(night, Gate(), accepting(STALE)).findings
     )
 
 
@@ -188,7 +190,7 @@ def test_an_annotation_is_one_line_whatever_it_says(rows):
 
 
 def test_a_failure_that_is_known_is_no_error(rows):
-    assert github.error_commands(decide([*rows.many(3), *rows.many(3, "invalid")], Gate(), {STALE})) == []
+    assert github.error_commands(decide([*rows.many(3), *rows.many(3, "invalid")], Gate(), accepting(STALE))) == []
 
 
 @pytest.mark.parametrize("letter", ["x", "ü", "漢"])
@@ -228,7 +230,7 @@ def test_a_gate_writes_the_reports_that_it_is_asked_for(splitbrain, broken):
         "junit.xml",
         "gate.json",
         "gate.md",
-        "failure-1.png",
+        *(f"failure-{number}.png" for number in range(1, len(summary(out)["failures"]) + 1)),
     ]
     assert (Path(broken) / "failure-1.png").read_bytes().startswith(b"\x89PNG")
     document = json.loads((Path(broken) / "gate.json").read_text())
@@ -242,14 +244,12 @@ def test_a_gate_writes_the_reports_that_it_is_asked_for(splitbrain, broken):
 def test_a_baseline_is_written_accepted_and_said(splitbrain, broken):
     assert splitbrain("gate", broken, "--write-baseline", "known.json")[0] == 1
     code, out, _ = splitbrain("gate", broken, "--baseline", "known.json")
-    assert "no other run was conclusive; 2 known failures" in out
-    assert code == 2
-    last = out.splitlines()[-1]
-    assert last.startswith(f"gate not passed (unknown): {Path(broken).name}: the failure rate is unknown")
+    assert "; 2 known failures" in out
+    assert (code, out.splitlines()[-1].partition(":")[0]) == (0, "gate passed")
 
 
 def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(splitbrain, broken, tmp_path):
-    first = Signature(**json.loads(next(broken.glob("0*/row.json")).read_text())["signature"])
+    first = Signature(**json.loads(next(broken.glob("0*/row.json")).read_text())["legacy_signatures"][0])
     old = [AcceptedFailure(first, "issue 7"), AcceptedFailure(Signature("recovery", "liveness"), "issue 8")]
     (tmp_path / "known.json").write_bytes(msgspec.json.encode(Baseline(1, old)))
     code, _, err = splitbrain("gate", broken, "--baseline", "known.json", "--write-baseline", "new.json")
@@ -257,7 +257,8 @@ def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(spl
     assert "known.json accepts whatever else fails in a run beside a failure that it lists" in err
     written = read(tmp_path / "new.json")
     assert written.every_check
-    assert set(written.failures) > set(old)
+    assert old[1] in written.failures
+    assert {(entry.note, entry.scope.mutant) for entry in written.failures if entry.scope} == {("issue 7", "C1")}
 
 
 def test_a_baseline_that_cannot_be_written_is_one_line(splitbrain, broken):
@@ -335,7 +336,7 @@ def test_two_campaigns_are_compared(splitbrain, broken):
     assert "## New failures" in out
     code, out, _ = splitbrain("compare", broken, sound, "--json")
     assert code == 0
-    assert [one["count"] for one in summary(out)["not_run"]] == [2], "another cell: nothing says that it is gone"
+    assert {one["count"] for one in summary(out)["not_run"]} == {2}, "another cell: nothing says that it is gone"
 
 
 def test_one_run_is_one_screen(splitbrain, broken):

@@ -19,7 +19,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.artefact import read_artefact
+from splitbrain.harness.run.check import Check
 from splitbrain.harness.run.replay import bisect_code, definition_of, first_difference, interval, repeats, tally
+from splitbrain.harness.run.violation import Told
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
@@ -286,15 +288,16 @@ DEAD = Signature("recovery", "liveness")
 
 
 @pytest.fixture
-def outcome(monkeypatch):
+def outcome():
     """A function: the results of a run that ended so: a class of failures, or a verdict."""
 
     class Outcome:
         def __init__(self, found):
-            self.found = found if isinstance(found, Signature) else None
-            self.verdict = Verdict.INVALID if self.found else found
+            self.verdict, self.failed_checks = found, {}
+            if isinstance(found, Signature):
+                self.verdict = Verdict.INVALID
+                self.failed_checks = {found.checker: Check(self.verdict, "", violation=Told(found.rule, found.shape))}
 
-    monkeypatch.setattr("splitbrain.harness.run.replay.failure_of", lambda results: results.found)
     return Outcome
 
 

@@ -11,10 +11,19 @@ from splitbrain.checkers.explain.counterexample import counterexample
 from splitbrain.checkers.history import wording
 from splitbrain.checkers.raft.findings import Finding
 from splitbrain.checkers.result import Violation
-from splitbrain.harness.run.judge import Check
+from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.run.check import Check, Failure, failed_check
+from splitbrain.harness.run.exits import Exit
 from splitbrain.harness.run.printed_results import printed_identity
-from splitbrain.harness.run.violation import unhealthy, unserved, unserved_meanwhile
-from splitbrain.harness.signature import Identity, Signature, signature_of, without_details
+from splitbrain.harness.run.violation import crashed, unhealthy, unserved, unserved_meanwhile
+from splitbrain.harness.signature import (
+    Identity,
+    Signature,
+    legacy_signature,
+    plain_words,
+    signature_of,
+    without_details,
+)
 from splitbrain.harness.systems.base import Problem
 
 
@@ -78,7 +87,7 @@ def test_other_operations_and_other_rules_are_other_bugs():
         (unserved([7, 8], 60, "operation"), "liveness keys were not served s after the last operation"),
         (
             unserved(["stock", None], 60, "fault was healed"),
-            "liveness keys were not served s after the last fault was healed stock None",
+            "liveness keys were not served s after the last fault was healed",
         ),
         (
             unserved_meanwhile([7], 60, ["slow", "disk"]),
@@ -110,6 +119,35 @@ def test_what_is_left_out_of_the_words_of_others():
     assert without_details("key 5: 3 keys were not served: 'abc' (12 of 13), n4") == "keys were not served"
 
 
+@pytest.mark.parametrize(
+    ("message", "words"),
+    [
+        ("lost [apple, [pear]] and {'a': 1} of job-7f3a", "lost and of"),
+        ("cannot open /var/lib/db/wal or C:\\db, code=5\nsecond line", "cannot open or"),
+        ("the leader's log lacks 'x', and so does n2's", "the leader's log lacks and so does"),
+        ("lost banana", "lost"),
+    ],
+)
+def test_a_rule_has_only_the_ordinary_words_of_a_message(message, words):
+    assert plain_words(message, {"banana"}) == words
+
+
+def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
+    def signatures(violation):
+        check = failed_check([Failure("", "", violation)])
+        return signature_of("check", check).rule, legacy_signature("check", check).rule
+
+    crash = crashed(Exit("n1", Ending(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
+    assert signatures(crash) == (
+        "a node exited by itself OSError",
+        "a node exited by itself OSError cannot open /srv/wal",
+    )
+    rule = "liveness keys were not served s after the last operation"
+    assert signatures(unserved(["stock"], 60, "operation")) == (rule, f"{rule} stock")
+    rule = "liveness the cluster was not healthy s after the last operation no file"
+    assert signatures(unhealthy("no file /srv/wal", [], 60, "operation")) == (rule, f"{rule} /srv/wal")
+
+
 def test_a_signature_is_one_line_for_people():
     assert str(STALE) == "linearizable: a version goes back (read)"
 
@@ -132,7 +170,7 @@ FAILURES = [
     (
         "queue",
         queue(("enqueue", 7, None), ("dequeue", None, 7), ("dequeue", None, 7)),
-        Signature("linearizable", "no order explains it", "dequeue 7 after dequeue 7, enqueue"),
+        Signature("linearizable", "duplicated element"),
     ),
 ]
 

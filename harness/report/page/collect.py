@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from splitbrain.checkers import formats, models
-from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.explain import counterexample as explained
 from splitbrain.checkers.formats.files import history_in
 from splitbrain.checkers.formats.initial_value import read_initial_value
@@ -45,7 +45,7 @@ from splitbrain.harness.report.page import scene
 from splitbrain.harness.report.page.columns import Scale, columns, thinned
 from splitbrain.harness.report.page.data import ClockErrorPeriod, FaultPeriod, NodeTimeline, PageData, Window
 from splitbrain.harness.report.page.document import PageText, document
-from splitbrain.harness.report.page.evidence import counterexample, not_served, other, timeline_section
+from splitbrain.harness.report.page.evidence import also_found, counterexample, not_served, other, timeline_section
 from splitbrain.harness.report.page.logs import logs
 from splitbrain.harness.report.page.nodes import node
 from splitbrain.harness.report.page.series import series
@@ -53,6 +53,7 @@ from splitbrain.harness.report.page.spans import Spans
 from splitbrain.harness.report.runs import words
 from splitbrain.harness.report.text import meaning
 from splitbrain.harness.run.timeline import timeline
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted import BadRecord, node_files
@@ -98,13 +99,14 @@ class FileMeaning(NamedTuple):
 GUESSED = FileMeaning()
 
 
-def report(path: Path, meant: FileMeaning = GUESSED) -> Report:
+def report(path: Path, meant: FileMeaning = GUESSED, signature: Signature | None = None) -> Report:
     """Return the report on a run directory, or on a history in any format that `splitbrain check` reads.
 
-    Raises `HistoryError` if it cannot be read, and `ModelError` for a model or initial value that does not fit.
+    The report on a run is about the violation with that `signature`, by default the first. Raises `HistoryError` if it
+    cannot be read, and `ModelError` for a model or initial value that does not fit.
     """
     file = history_file(path)
-    return _of_run(path) if file is None else _of_file(file, meant)
+    return _of_run(path, signature) if file is None else _of_file(file, meant)
 
 
 def history_file(path: Path) -> Path | None:
@@ -117,8 +119,9 @@ def history_file(path: Path) -> Path | None:
     return None
 
 
-def _of_run(directory: Path) -> Report:
+def _of_run(directory: Path, signature: Signature | None) -> Report:
     results, test = read_results(directory) or _results_of_row(directory), read_test(directory)
+    results = results and results.focused_on(signature)
     is_pruned = results is not None and not (directory / HISTORY).exists()
     history = (
         History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
@@ -141,7 +144,7 @@ def _of_run(directory: Path) -> Report:
             *_notes(history, data),
         ],
         commands=_commands(directory, results, test),
-        evidence=_evidence(results, example, history, data),
+        evidence=_evidence(results, example, history, data) + _other_evidence(results),
         timeline=timeline_section(timeline(directory)),
         tables=_tables(results, faults),
         logs=logs(directory, results.origin if results else None, data.window),
@@ -223,7 +226,11 @@ def _judged(reading: formats.Reading, meant: FileMeaning, budget: Budget) -> Res
     """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` for a model or level."""
     initial = read_initial_value(meant.init, DEFAULT)
     try:
-        return ModelCheck(reading, meant.model, initial, Meter(budget), isolation=meant.isolation).judged().result
+        return (
+            ModelCheck(reading, meant.model, initial, Meter(budget, PausableClock()), isolation=meant.isolation)
+            .judged()
+            .result
+        )
     except ModelError as error:
         if meant.model != AUTO or meant.isolation is not None:
             raise
@@ -346,6 +353,12 @@ def _evidence(
         failed = [one for one in history.operations[-1000:] if one.status != "ok"][-_FAILED_OPERATIONS:]
         return not_served(scene.standstill(history.operations, Scale.of(history), data.faults, data.nodes), failed)
     return other(name, found.reason, found.detail)
+
+
+def _other_evidence(results: SavedResults | None) -> str:
+    """Return a section for each further kind of violation in the history."""
+    check = results.checks.get("linearizable") if results else None
+    return "".join(also_found(failure.reason, failure.detail) for failure in check.others) if check else ""
 
 
 def _tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:

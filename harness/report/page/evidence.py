@@ -61,6 +61,11 @@ def other(check: str, reason: str, detail: str) -> str:
     return _section(f"Check {check} failed", f"<p>{text(reason)}</p>", lines)
 
 
+def also_found(reason: str, detail: str) -> str:
+    """Return the section for a violation besides the first."""
+    return _section("Another kind of violation", f"<p>{text(reason)}</p>", f'<pre tabindex="0">{_lines(detail)}</pre>')
+
+
 def timeline_section(moments: Sequence[Moment]) -> str:
     """Return the section with the timeline of a failing run, the evidence in bold; nothing without one."""
     rows = [

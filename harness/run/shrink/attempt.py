@@ -16,10 +16,10 @@ from splitbrain.harness.run import timeline
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay import same_failure
+from splitbrain.harness.run.replay import find_recurrence
 from splitbrain.harness.run.shrink import edits
 from splitbrain.harness.run.shrink.summary import Size
-from splitbrain.harness.signature import Signature, signature_of
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test, validated
 
@@ -34,14 +34,10 @@ class Target(msgspec.Struct, frozen=True):
 
     signature: Signature
     same_shape: bool = False
+    may_be_legacy: bool = False
 
     def found_in(self, results: Results) -> Signature | None:
-        check = results.checks.get(self.signature.checker)
-        if check is None or check.verdict is not Verdict.INVALID:
-            return None
-        found = signature_of(self.signature.checker, check)
-        is_same = found == self.signature if self.same_shape else same_failure(self.signature, found)
-        return found if is_same else None
+        return find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -90,7 +86,7 @@ def attempt(target: Target, test: Test, hurry: bool = True) -> Failure | None:
 def violation_ns(run: Path, target: Target) -> int | None:
     """Return when the violation of a run showed, in the time of its schedule. Raises `BadRecord`."""
     results = load_results(run)
-    at_s = timeline.violation_s(results, target.signature.checker)
+    at_s = timeline.violation_s(results.focused_on(target.signature), target.signature.checker)
     return None if at_s is None else int(min(max(at_s * 1e9 - (results.began_ns or 0), 0), 1e18))
 
 

@@ -1,0 +1,138 @@
+"""Check the history of a run with its workload's checker, and find every kind of violation on every key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.budget import Budget, Meter, PausableClock
+from splitbrain.checkers.explain.counterexample import counterexample
+from splitbrain.checkers.explain.legacy_rule import legacy_rule
+from splitbrain.checkers.history import NEMESIS, Event, History
+from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.result import Result, Verdict, Violation
+from splitbrain.harness.escape import short
+from splitbrain.harness.run.check import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.violation import Told
+from splitbrain.harness.signature import Identity, plain_words, without_details
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.test import Test
+
+
+class _Search(NamedTuple):
+    """What the search for further violations needs. It has a time limit of its own."""
+
+    test: Test
+    meter: Meter
+    fault_times: Sequence[int]
+
+
+def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violation: Callable[[], None]) -> Check:
+    """Return the check `linearizable`. Calls `on_violation` as soon as the history is known to be invalid."""
+    try:
+        history = History.of_events(events, HISTORY)
+        result = _call_workload(test, history, test.check_limit_s)
+    except ModelError as error:  # replies that do not fit the model
+        return Check(Verdict.UNKNOWN, str(error))
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
+        return crashed_check(error)
+    if result.verdict is not Verdict.INVALID:
+        check = Check(result.verdict, result.reason)
+    else:
+        on_violation()
+        # The end of the main phase counts as well: one read after it is enough to show that a write is lost.
+        end_ns = began_ns + int(test.time_limit_s * 1e9)
+        fault_times = sorted([end_ns, *(event.time for event in events if event.process == NEMESIS)])
+        meter = Meter(Budget(seconds=test.check_limit_s), PausableClock())
+        check = _describe_failures(result, history, _Search(test, meter, fault_times))
+    return check if result.isolation is None else replace(check, isolation=result.isolation)
+
+
+def _call_workload(test: Test, history: History, limit_s: float | None) -> Result:
+    result = test.new_workload().check(history, Budget(seconds=limit_s))
+    if not isinstance(result, Result):
+        raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
+    return result
+
+
+def _describe_failures(result: Result, history: History, search: _Search) -> Check:
+    legacy = None if result.violation is None else Identity(*legacy_rule(result.violation))
+    failures: list[Failure] = []
+    is_complete = True
+    try:
+        for more, is_part_complete in _find_failures(result, history, search):
+            failures += more
+            is_complete &= is_part_complete
+    except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
+        is_complete = False
+    return failed_check(failures or [_first_failure(result, history)], legacy, is_complete)
+
+
+def _find_failures(result: Result, history: History, search: _Search) -> Iterator[tuple[list[Failure], bool]]:
+    """Yield failures, and whether those are all of their part of the history.
+
+    A user's workload may check its keys one by one and return at the first violation. It is then asked about the rest.
+    """
+    while result.violation is not None:
+        yield _find_violations(result, search)
+        source = result.violation.source
+        checked_keys = set(source.history.columns.keys if source else ())
+        rest = [index for index, op in enumerate(history) if op.key not in checked_keys]
+        if len(rest) in (0, len(history)):
+            return
+        history = history.part(rest)
+        result = _call_workload(search.test, history, search.meter.seconds_left)
+    if result.anomaly is not None:
+        yield _find_anomalies(result, history, search)
+    elif result.verdict is Verdict.INVALID:
+        yield [_first_failure(result, history)], True  # the user's own checker does not say where it stopped
+    else:
+        yield [], result.verdict is Verdict.VALID
+
+
+def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bool]:
+    from splitbrain.checkers.linearizable.all_violations import find_all_violations  # valid runs do not need it
+
+    (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
+    # The reason may say how few keys the workload's check has looked at, which is no longer true.
+    reason = re.sub(r" \d+ of \d+ checked keys, of \d+ in all\.", "", result.with_violation(first).reason)
+    return [_describe(first, reason), *map(_describe, others)], is_complete
+
+
+def _find_anomalies(result: Result, history: History, search: _Search) -> tuple[list[Failure], bool]:
+    from splitbrain.checkers.linearizable.transaction_losses import find_lost_writes
+
+    isolation = result.isolation
+    assert isolation is not None, "the result is about transactions"
+    forbidden = [anomaly for anomaly in isolation.anomalies if isolation.level in anomaly.rules_out]
+    others = [
+        Failure(f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}.", anomaly.table(), anomaly)
+        for anomaly in forbidden[1:]
+    ]
+    lost, is_complete = find_lost_writes(history, isolation, search.meter, search.fault_times)
+    return [_first_failure(result, history), *others, *map(_describe, lost)], is_complete
+
+
+def _first_failure(result: Result, history: History) -> Failure:
+    if result.anomaly is not None:
+        return Failure(result.reason, result.anomaly.table(), result.anomaly)
+    if result.violation is not None:
+        return _describe(result.violation, result.reason)
+    values = {value for op in history for value in _strings([op.key, op.value, op.result, op.process])}
+    rule = plain_words(result.reason, values) or "the workload's check failed"
+    return Failure(result.reason, "", Told(rule, legacy_rule=without_details(result.reason)))
+
+
+def _describe(violation: Violation, reason: str = "") -> Failure:
+    return Failure(reason or f"not linearizable. {violation.statement}", violation.table(), counterexample(violation))
+
+
+def _strings(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield from value.split()
+    elif isinstance(value, list | tuple | frozenset):
+        for item in value:
+            yield from _strings(item)
