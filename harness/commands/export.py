@@ -16,6 +16,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.report.exported_history import choose_history
 from splitbrain.harness.report.regression import recorded, recorded_transactions, simulated
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
@@ -72,10 +73,15 @@ def _of_history(artefact: Artefact, run: Path) -> str:
         raise UsageError(f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be repeated without it")
     require_file(history)
     recorded_history = jsonl.read(history, truncated_tail="drop")
-    result = test.new_workload().check(recorded_history, Budget(seconds=test.check_limit_s))
+    budget = Budget(seconds=test.check_limit_s)
+    result = test.new_workload().check(recorded_history, budget)
     if result.isolation is not None and result.anomaly is not None:
         return recorded_transactions(artefact, recorded_history, result.isolation)
     if result.violation is None:
         failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
         raise UsageError(f"{run}: its history is {result.verdict}, so it has no failing window{failed}")
-    return recorded(artefact, result.violation)
+    exported = choose_history(result.violation, budget)
+    if exported is None:
+        hint = f"write a test that passes {history} to your workload's `check`"
+        raise UsageError(f"{run}: its history was rejected by a custom model, which a test cannot import; {hint}")
+    return recorded(artefact, exported)
