@@ -136,6 +136,8 @@ def test_memory_is_counted_before_it_is_taken(made: Callable[[], History], model
     history = made()
     small = History.of_operations([*history.operations[:20], *history.operations[-20:]])
     decide(small, model, engine, Meter(Budget(steps=3000)))  # loading the loops is not the search's
+    # Nor are the modules that the first counterexample imports, such as networkx.
+    check([Operation(f="dequeue", result=1, call_time=0, return_time=1)], "queue", engine="reference")
     tracemalloc.start()
     check(history, model, budget=Budget(bytes=limit, seconds=20), engine=engine)
     peak = tracemalloc.get_traced_memory()[1]
