@@ -88,7 +88,7 @@ def _find_failures(result: Result, history: History, search: _Search) -> Iterato
     if result.anomaly is not None:
         yield _find_anomalies(result, history, search)
     elif result.verdict is Verdict.INVALID:
-        yield [_first_failure(result, history)], True  # the user's own checker does not say where it stopped
+        yield [_first_failure(result, history)], False  # the user's own checker does not say where it stopped
     else:
         yield [], result.verdict is Verdict.VALID
 
