@@ -111,7 +111,7 @@ def _by_model(
     _require_known(history, model)
     with mistakes_named(model, history):
         source = ViolationSource(history, model, survey or ReplySurvey(history, unguarded))
-        result = _diagnosed(check_source(source, meter, engine, all_keys))
+        result = _diagnose_violation(check_source(source, meter, engine, all_keys))
         if isinstance(model.step, UserStep):
             with suppress(SpentError):  # the verdict stands without it
                 probe(model, history.columns.kinds, _states_met(result, model))
@@ -135,7 +135,7 @@ def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", al
     return result if result.violation is None else result.with_violation(replace(result.violation, source=source))
 
 
-def _diagnosed(result: Result) -> Result:
+def _diagnose_violation(result: Result) -> Result:
     """Return the result with the anomaly of its violation named, unless that would take longer than the check."""
     violation = result.violation
     if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:

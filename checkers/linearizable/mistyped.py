@@ -42,14 +42,14 @@ class TypedCheck:
         try:
             result = self.check(self.history, all_keys and not is_suspect)
         except ModelError as error:  # some steps cannot read a malformed reply
-            return _or_raise(error, self._by_key(self._mistyped(), all_keys))
+            return _or_raise(error, self._by_key(self._find_mistyped(), all_keys))
         if result.violation is None:
             return result
         if self._has_mistyped([*result.violation.window, *self.history.operations[:SAMPLE_SIZE]]):
-            return self._by_key(self._mistyped(), all_keys) or result
+            return self._by_key(self._find_mistyped(), all_keys) or result
         if all_keys:
             with suppress(SpentError):  # the violation stands without a look at the other replies
-                return self._by_key(self._mistyped(), all_keys) or result
+                return self._by_key(self._find_mistyped(), all_keys) or result
         return result
 
     def of_transactions(self, isolation: str | None) -> Result:
@@ -57,11 +57,11 @@ class TypedCheck:
         try:
             result = self.check(self.history, False)
         except ModelError as error:
-            return _or_raise(error, self._by_level(self._mistyped(), isolation))
+            return _or_raise(error, self._by_level(self._find_mistyped(), isolation))
         anomalies = result.isolation.anomalies if result.isolation else ()
         readers = [transaction for anomaly in anomalies if anomaly.rule == "garbage" for transaction in anomaly.window]
         if self._has_mistyped([self._operation_at(reader.call_rank) for reader in readers]):
-            return self._by_level(self._mistyped(), isolation) or result
+            return self._by_level(self._find_mistyped(), isolation) or result
         return result
 
     def _operation_at(self, call_rank: int) -> Operation:
@@ -72,7 +72,7 @@ class TypedCheck:
         with paced_by(self.meter.with_grace()):
             return any(self.types.mistyped(operations))
 
-    def _mistyped(self) -> list[MistypedReply]:
+    def _find_mistyped(self) -> list[MistypedReply]:
         """Return all mistyped replies, in the order in which they returned."""
         with paced_by(self.meter.with_grace()):
             return sorted(self.types.mistyped(self.history), key=lambda reply: reply.operation.return_rank)

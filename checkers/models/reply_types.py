@@ -109,7 +109,7 @@ class ReplySurvey:
         for operation in self._history:
             for value in _written(operation, self.datatype):
                 evidence.written.setdefault(_spelled(value), value)
-            evidence.has_match |= _compared(operation) is True
+            evidence.has_match |= _comparison_result(operation) is True
             for field, values in _fields(operation, self.datatype):
                 if well_typed := [value for value in values if self._shows_type(field, value)]:
                     evidence.well_typed[field].update(well_typed)
@@ -185,7 +185,7 @@ class ReplyTypes:
         trusts_comparisons = self._survey.evidence.has_match or all(reply.is_corrupt for reply in replies)
         operations = [
             self._without_reply(operation)
-            if operation.call_rank in ranks or (not trusts_comparisons and _compared(operation) is False)
+            if operation.call_rank in ranks or (not trusts_comparisons and _comparison_result(operation) is False)
             else operation
             for operation in history
         ]
@@ -236,7 +236,7 @@ def _is_missing(f: str, value: object) -> bool:
     return value is None or (value == "" and f in ("get", "put", "append"))
 
 
-def _compared(operation: Operation) -> bool | None:
+def _comparison_result(operation: Operation) -> bool | None:
     """Return whether a `cas` or `contains` found the non-null value that it looked for; None for other operations."""
     if operation.f == "contains" and operation.status == "ok":
         return bool(operation.result)
