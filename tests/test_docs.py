@@ -259,9 +259,9 @@ def test_the_documents_name_every_variable():
 REGISTERED = {
     ("architecture.md", "command"): COMMANDS,
     ("architecture.md", "environment"): ENVIRONMENTS,
-    ("checking.md", "engine"): [engine.name for engine in (*IN_ORDER, REFERENCE)],
-    ("checking.md", "model"): MODELS,
+    ("checker-internals.md", "engine"): [engine.name for engine in (*IN_ORDER, REFERENCE)],
     ("faults.md", "fault"): FAULTS,
+    ("models.md", "model"): MODELS,
     ("reports.md", "from top to bottom"): [chart.title.lower() for chart in CHARTS],
     ("systems.md", "`--system`"): SYSTEMS,
     ("workloads.md", "workload"): WORKLOADS,
