@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from leftovers import on_engine
+from real_runs import assert_correct_under_faults
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import node_image
 
@@ -88,9 +89,10 @@ def test_a_run_leaves_a_running_cluster_as_it_was(cluster: Cluster, tmp_path: Pa
     done = subprocess.run(
         [sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=DEADLINE_S
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    results = json.loads((tmp_path / "run" / "results.json").read_text())
-    assert {fault["fault"] for fault in results["faults"]} == {"partition", "kill", "pause"}
+    assert done.returncode in (0, 2), done.stdout + done.stderr
+    results = (tmp_path / "run" / "results.json").read_text()
+    assert_correct_under_faults(results)
+    assert {fault["fault"] for fault in json.loads(results)["faults"]} == {"partition", "kill", "pause"}
 
     assert state(cluster.bystander) == before, "nobody may touch it"
     for name in cluster.nodes:
