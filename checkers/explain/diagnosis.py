@@ -6,17 +6,26 @@ Removing an anomaly only relaxes a history: reads are dropped, outcomes become i
 weaker. A linearizable history would stay linearizable, so a violation in what is left is a violation in the original.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import cached_property
+from operator import attrgetter
 from pathlib import PurePath
 from typing import NamedTuple
 
 from msgspec import UNSET, structs
 
 from splitbrain.checkers import models
-from splitbrain.checkers.explain.missed_writes import Miss, counter_misses, only_grows, register_misses, set_misses
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.explain.missed_writes import (
+    Miss,
+    counter_misses,
+    only_grows,
+    register_misses,
+    set_misses,
+    string_misses,
+)
 from splitbrain.checkers.history import NEVER, Key, Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.guard import BuiltInStep
@@ -26,6 +35,7 @@ from splitbrain.checkers.models.registers import cas_argument, updates, value_af
 from splitbrain.checkers.result import AnomalyName, Violation, ViolationSource
 
 VERSIONED_REGISTERS = ("versioned-register", "revision-register")
+MAPS = ("kv", "kv-unsplit", "multi-register")
 LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT)
 _LABELS = {
     AnomalyName.STALE_READ: ": a stale read",
@@ -107,11 +117,12 @@ class KeyAnomalies:
 
 
 class _ValueAnomalies(KeyAnomalies):
-    """A data type whose reads return one value, so that each read has at most one anomaly."""
+    """A data type in which each read is given at most one anomaly."""
 
     @cached_property
     def _miss_by_read(self) -> dict[int, Miss]:
-        return {miss.read.call_rank: miss for miss in self.misses}
+        """If a read misses several writes, the one that is most likely lost takes precedence."""
+        return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
 
     def _name(self, op: Operation) -> AnomalyName | None:
         """Return the anomaly that the operation shows by itself."""
@@ -200,6 +211,40 @@ def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hasha
     expected = cas_argument(update)[0]
     sources = [op for op in ops if updates(op) and value_after(op) == expected]
     return (bool(sources) or expected == initial) and all(op.return_rank < earlier[-1].call_rank for op in sources)
+
+
+class _MapAnomalies(_ValueAnomalies):
+    """`kv` and `multi-register`. A read may also be wrong in ways that have no name, such as half of a write."""
+
+    @cached_property
+    def _is_satisfiable(self) -> Callable[[Operation], bool]:
+        ops, model = self.whole
+        assert model.satisfiable is not None, "built-in maps have this hint"
+        return model.satisfiable(ops)
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        return not self._is_satisfiable(op)
+
+    def _find_misses(self) -> Sequence[Miss]:
+        ops, model = [op for op in self.whole.ops if self._is_satisfiable(op)], self.whole.model
+        if model.projections is None:
+            return list(string_misses(ops, model.initial, self._fault_times))
+        ops_by_name = defaultdict[Hashable, list[Operation]](list)
+        for op in paced(ops):
+            for name in model.projections.names(op):
+                if (projected := model.projections.project(name, op)) is not None:
+                    ops_by_name[name].append(projected)
+        misses: list[Miss] = []
+        for name, part in ops_by_name.items():
+            initial = model.projections.model(name).initial
+            if model.datatype == "multi-register":
+                misses += register_misses(part, initial, self._fault_times, counts_versions=False)
+            else:
+                misses += string_misses(part, initial, self._fault_times)
+        return misses
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return self._name(violation.blocked)
 
 
 class _CounterAnomalies(_ValueAnomalies):
@@ -312,6 +357,8 @@ def _class_for(model: Model) -> type[KeyAnomalies]:
         return _RegisterAnomalies
     if model.datatype in QUEUES and starts_empty(model):
         return _QueueAnomalies
+    if model.name in MAPS and isinstance(model.step, BuiltInStep) and model.satisfiable is not None:
+        return _MapAnomalies
     return {"counter": _CounterAnomalies, "set": _SetAnomalies}.get(model.datatype, KeyAnomalies)
 
 

@@ -7,8 +7,9 @@ stale were behind. This only names a violation: no verdict depends on it.
 """
 
 from bisect import bisect_left, bisect_right
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import accumulate
 from operator import attrgetter
 from typing import NamedTuple
@@ -58,6 +59,11 @@ def return_time(op: Operation) -> float:
     return op.return_rank if op.return_time is None else op.return_time
 
 
+def _last_fault_before(fault_times: Sequence[float], time: float) -> float:
+    index = bisect_right(fault_times, time)
+    return fault_times[index - 1] if index else float("-inf")
+
+
 # -- registers
 
 
@@ -94,7 +100,7 @@ class _Register:
         self._last_reader = {observation.value: observation.operation for observation in self.observations}
         self._write_counts = Counter([initial, *(write.value for write in writes)])
         self.writes = [self._complete_when_read(write) for write in writes]
-        self._fault_times = fault_times
+        self._last_fault_before = partial(_last_fault_before, fault_times)
         self._last_stale_at: dict[int, float] = {}  # by the oldest write that was missed
         updates = (write.operation for write in writes if counts_versions)
         self._versioned = [op for op in updates if op.returned and op.version is not None]
@@ -187,9 +193,60 @@ class _Register:
         versions = [write.operation.version for write in missed if write.operation.version is not None]
         return index < len(self._versioned) and bool(versions) and (self._versioned[index].version or 0) > max(versions)
 
-    def _last_fault_before(self, time: float) -> float:
-        index = bisect_right(self._fault_times, time)
-        return self._fault_times[index - 1] if index else float("-inf")
+
+# -- strings
+
+
+def string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float]) -> Iterator[Miss]:
+    """Yield the misses of one key of `kv`: its puts are like writes to a register, its appends like additions."""
+    puts = [op for op in paced(ops) if op.f == "put"]
+    prefixes = {initial, *(put.value for put in puts)}
+    lengths = sorted({len(prefix) for prefix in prefixes if isinstance(prefix, str)}, reverse=True)
+
+    def as_register_op(op: Operation) -> Operation:
+        if op.f == "put":
+            return replace(op, f="write")
+        starts = (op.result[:length] for length in lengths if isinstance(op.result, str))
+        return replace(op, f="read", result=next((start for start in starts if start in prefixes), op.result))
+
+    register_ops = [as_register_op(op) for op in paced(ops) if op.f != "append"]
+    yield from register_misses(register_ops, initial, fault_times, counts_versions=False)
+    yield from _append_misses(ops, [put for put in puts if put.status != "fail"], fault_times)
+
+
+def _append_misses(ops: Sequence[Operation], puts: Sequence[Operation], fault_times: Sequence[float]) -> Iterator[Miss]:
+    """Yield misses for the gets that lack a completed append which no put can have overwritten.
+
+    Of the appends that a get lacks, only the oldest of each kind is reported: seen later, possibly lost, or neither.
+    """
+    gets = [op for op in ops if op.f == "get" and op.status == "ok" and isinstance(op.result, str)]
+    reported = defaultdict[tuple[bool, bool], set[int]](set)
+    next_put = 0  # the first put that had not returned when the append was called
+    for append in paced([op for op in ops if op.f == "append" and op.status == "ok"]):
+        while next_put < len(puts) and puts[next_put].return_rank < append.call_rank:
+            next_put += 1
+        later = gets[bisect_left(gets, append.return_rank, key=_call_rank) :]
+        if next_put < len(puts):
+            overwritten = puts[next_put].call_rank
+            later = [
+                op for op in later[: bisect_left(later, overwritten, key=_call_rank)] if op.return_rank < overwritten
+            ]
+        if not (lacking := _gets_without(str(append.value), later)):
+            continue
+        first, last = lacking[0], lacking[-1]
+        follows_fault = _last_fault_before(fault_times, return_time(last)) >= return_time(append)
+        is_missing_at_end = last is later[-1]
+        may_be_lost = is_missing_at_end and (first.return_rank < last.call_rank or follows_fault)
+        ranks = reported[is_missing_at_end, may_be_lost]
+        for get in (get for get in lacking if get.call_rank not in ranks):
+            ranks.add(get.call_rank)
+            age = call_time(get) - return_time(append)
+            yield Miss(get, append, age, 0 if is_missing_at_end else age, may_be_lost)
+
+
+def _gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
+    offset = gets[-1].result.find(value) if gets else 0  # an appended value rarely moves, so this saves most searches
+    return [get for get in gets if not get.result.startswith(value, offset) and value not in get.result]
 
 
 # -- sets

@@ -75,10 +75,40 @@ def rules(ops, model, fault_times=()):
             ["out of order", "lost element"],
         ),
         ("stack", "push 1; push 2; pop -> 1; pop -> 2; pop -> 5", ["out of order", "unexpected value"]),
+        ("multi-register", "write [[0, 1], [1, 1]]; read -> [[0, 1], [1, None]]; read -> [[1, 1]]", ["stale read"]),
+        ("multi-register", "write [[0, 1], [1, 1]]; read -> [[0, 1], [1, None]]; read -> [[1, None]]", ["lost write"]),
+        ("multi-register", "write [[0, 1]]; read -> [[0, 7]]", ["unexpected value"]),
+        (
+            "multi-register",
+            "txn [['w', 0, 1]]; txn [['r', 0]] -> [['r', 0, None]]; txn [['r', 0]] -> [['r', 0, 1]]",
+            ["stale read"],
+        ),
     ],
 )
 def test_every_anomaly_of_a_key_is_named(model, text, expected):
     assert sorted(rules(sequence(text), model)) == sorted(expected)
+
+
+@pytest.mark.parametrize("model", ["kv", "kv-unsplit"])
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("put 'a'; put 'b'; get -> 'a'; get -> 'b'", ["stale read"]),
+        ("put 'a'; put 'b'; get -> 'a'; get -> 'a'", ["lost write"]),
+        ("append 'a'; append 'b'; get -> 'a'; append 'c'; get -> 'abc'", ["stale read"]),
+        ("append 'a'; append 'b'; append 'c'; get -> 'ac'; get -> 'ac'", ["lost write"]),
+        ("put 'p'; put 'q'; append 'a'; get -> 'pa'; get -> 'pa'", ["lost write"]),
+        ("append 'a'; get -> ''; get -> 'a'; put 'p'; get -> 'p'; get -> 'p'", ["stale read"]),
+        (
+            "append 'a'; get -> ''; get -> 'a'; append 'b'; get -> 'a'; get -> 'a'; get -> 'a'",
+            ["stale read", "lost write"],
+        ),
+        ("append 'a'; get -> 'x'; get -> 'a'", ["unexpected value"]),
+        ("append 'a'; append 'b'; get -> 'ba'", ["no order explains it"]),
+    ],
+)
+def test_every_anomaly_of_a_string_is_named(model, text, expected):
+    assert sorted(rules(sequence(text, "k"), model)) == sorted(expected)
 
 
 @pytest.mark.parametrize(
@@ -86,6 +116,8 @@ def test_every_anomaly_of_a_key_is_named(model, text, expected):
     [
         ("register", "write 1; read; read -> 1", ": a stale read."),
         ("register", "write 1; read; read", ": a lost write."),
+        ("kv", "put 'a'; get -> ''; get -> 'a'", ": a stale read."),
+        ("kv", "put 'a'; get -> ''; get -> ''", ": a lost write."),
         ("set", "add 1; read -> []; read -> [1]", ": a stale read."),
         ("set", "add 1; read -> []", ": a lost element."),
         ("queue", "enqueue 1; dequeue; dequeue -> 1", ": a stale read."),
@@ -154,6 +186,32 @@ def test_lag_and_loss_are_told_apart(seed, lag, has_versions):
     assert rules(store_history(seed, lag, None, has_versions), model, [2000]) == [stale]
     assert rules(store_history(seed, 0, 2000, has_versions), model, [2000]) == ["lost write"]
     assert sorted(rules(store_history(seed, lag, 2000, has_versions), model, [2000])) == sorted([stale, "lost write"])
+
+
+def as_map_history(history, model):
+    """Return the operations on a register as those on one entry of a map."""
+    if model == "kv":
+        return [
+            replace(op, f="get", result=f"{op.result}." if op.result is not None else "")
+            if op.f == "read"
+            else replace(op, f="put", value=f"{op.value}.", result=None)
+            for op in history
+        ]
+    return [
+        replace(op, result=[["x", op.result]]) if op.f == "read" else replace(op, value=[["x", op.value]], result=None)
+        for op in history
+    ]
+
+
+@settings(max_examples=10)
+@given(st.integers(0, 10**6), st.sampled_from([30, 100, 300]), st.sampled_from(["kv", "multi-register"]))
+def test_lag_and_loss_are_told_apart_in_maps(seed, lag, model):
+    def map_rules(lag, forgets_at):
+        return rules(as_map_history(store_history(seed, lag, forgets_at, False), model), model, [2000])
+
+    assert map_rules(lag, None) == ["stale read"]
+    assert map_rules(0, 2000) == ["lost write"]
+    assert sorted(map_rules(lag, 2000)) == ["lost write", "stale read"]
 
 
 @pytest.mark.parametrize(("level", "expected"), [("strict-serializable", ["lost element"]), ("serializable", [])])
