@@ -11,7 +11,7 @@ from msgspec import structs
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
-from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import NemesisSpec
 from splitbrain.harness.report.text import render, sentence
@@ -351,6 +351,15 @@ def test_versions_count_updates_if_the_system_says_so_or_if_all_keys_began_with_
     workload = a_test().new_workload()
     workload.versions = declared
     assert workload.check(History.of_events(events(*steps)), Budget()).verdict == expected
+
+
+def test_a_custom_check_that_gives_only_a_reason_may_hide_other_violations(monkeypatch):
+    steps = events(*WRITE, *STALE)
+    assert judge(a_test(), SERVED, steps, 1).checks["linearizable"].is_complete
+    result = Result(Verdict.INVALID, "a write is lost", engine="custom", operations=2)
+    monkeypatch.setattr(type(a_test().new_workload()), "check", lambda *_: result)
+    check = judge(a_test(), SERVED, steps, 1).checks["linearizable"]
+    assert (check.verdict, check.is_complete) == (Verdict.INVALID, False)
 
 
 def test_a_run_whose_checker_crashed_is_unknown(monkeypatch):
