@@ -1,9 +1,11 @@
 """Models: sequential specifications that histories are judged by.
 
-A model is a name, an initial state and a pure `step`. Everything else is a hint, without which every verdict is the
-same but takes longer to reach. A step gets values as they were recorded, with lists as tuples and sets as frozensets.
-It may look at `f`, `key`, `value`, `result`, `echoed`, `status`, `version` and `actual` of an operation, and at whether
-its `error` is "mismatch": operations that agree in these are considered the same.
+A model is a name, an initial state and a pure `step`; `per_key` and `observes` also affect verdicts. Everything else is
+a hint: a promise about the step that makes checks faster, and that can cause a wrong verdict if it is false.
+
+A step gets values as they were recorded, with lists as tuples and sets as frozensets. It may look at `f`, `key`,
+`value`, `result`, `echoed`, `status`, `version` and `actual` of an operation, and at whether its `error` is "mismatch":
+operations that agree in these are considered the same.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -66,7 +68,7 @@ class Hints:
     `operation.key`: then its state may span all keys, so the history is also checked as a whole."""
 
     observes: Callable[[Operation], bool] = _has_happened_or_may_have
-    """Returns whether an operation constrains or changes anything. Ignoring all others does not change the verdict. By
+    """Returns whether an operation constrains or changes anything. The checker ignores all other operations. By
     default, only failed operations are ignored."""
 
     datatype: str = ""
