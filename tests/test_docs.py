@@ -13,9 +13,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from markdown_it import MarkdownIt
 
 from splitbrain.checkers.engines import IN_ORDER, REFERENCE
 from splitbrain.checkers.models import MODELS
@@ -298,6 +300,38 @@ def test_the_program_for_users_of_porcupine_runs():
         r"```python\n(.*?)^```", (ROOT / "docs" / "porcupine.md").read_text(), re.MULTILINE | re.DOTALL
     )
     exec(program, {})
+
+
+PAGES = [*DOCUMENTS, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
+
+
+def links_of(page: Path) -> list[str]:
+    """Return the targets of the links and images that stay inside the repository."""
+    tokens = [child for token in MarkdownIt("js-default").parse(page.read_text()) for child in token.children or ()]
+    targets = [str(token.attrs[name]) for token in tokens for name in ("href", "src") if name in token.attrs]
+    return [target for target in targets if "://" not in target]
+
+
+def anchors_of(page: Path) -> set[str]:
+    """Return the anchors that GitHub gives the headings."""
+    pairs = pairwise(MarkdownIt().parse(page.read_text()))
+    headings = [text.content for opening, text in pairs if opening.type == "heading_open"]
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_links_lead_to_files_and_headings_that_exist(page):
+    def is_broken(link):
+        path, _, anchor = link.partition("#")
+        target = page.parent / path if path else page
+        return not target.exists() or (anchor and anchor not in anchors_of(target))
+
+    assert [link for link in links_of(page) if is_broken(link)] == []
+
+
+def test_the_readme_links_to_every_page():
+    linked = {ROOT / link.partition("#")[0] for link in links_of(README)}
+    assert set(PAGES) - linked == {README}
 
 
 def test_there_is_something_to_check():
