@@ -356,7 +356,7 @@ def test_versions_count_updates_if_the_system_says_so_or_if_all_keys_began_with_
 def test_a_custom_check_that_gives_only_a_reason_may_hide_other_violations(monkeypatch):
     steps = events(*WRITE, *STALE)
     assert judge(a_test(), SERVED, steps, 1).checks["linearizable"].is_complete
-    result = Result(Verdict.INVALID, "a write is lost", engine="custom", operations=2)
+    result = Result(verdict=Verdict.INVALID, reason="a write is lost", engine="custom", operations=2)
     monkeypatch.setattr(type(a_test().new_workload()), "check", lambda *_: result)
     check = judge(a_test(), SERVED, steps, 1).checks["linearizable"]
     assert (check.verdict, check.is_complete) == (Verdict.INVALID, False)
