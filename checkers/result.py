@@ -50,6 +50,7 @@ class AnomalyName(StrEnum):
     DUPLICATE = "duplicated element"
     UNEXPECTED_VALUE = "unexpected value"
     OUT_OF_ORDER = "out of order"
+    WRONG_TOTAL = "wrong total"
 
 
 class ViolationSource(NamedTuple):

@@ -6,10 +6,12 @@ Removing an anomaly only relaxes a history: reads are dropped, outcomes become i
 weaker. A linearizable history would stay linearizable, so a violation in what is left is a violation in the original.
 """
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import accumulate
 from operator import attrgetter
 from pathlib import PurePath
 from typing import NamedTuple
@@ -20,6 +22,8 @@ from splitbrain.checkers import models
 from splitbrain.checkers.budget import paced
 from splitbrain.checkers.explain.missed_writes import (
     Miss,
+    Staleness,
+    bank_misses,
     counter_misses,
     only_grows,
     register_misses,
@@ -27,7 +31,8 @@ from splitbrain.checkers.explain.missed_writes import (
     string_misses,
 )
 from splitbrain.checkers.history import NEVER, Key, Operation
-from splitbrain.checkers.models import Model
+from splitbrain.checkers.models import Model, ModelError
+from splitbrain.checkers.models.bank import total_of
 from splitbrain.checkers.models.guard import BuiltInStep
 from splitbrain.checkers.models.hints import PUTS, elements, repeated
 from splitbrain.checkers.models.queues import QUEUES, starts_empty
@@ -72,11 +77,11 @@ class Diagnoser:
         }
 
     @cached_property
-    def _max_lag(self) -> float:
-        return max((miss.lag for key in self.keys.values() for miss in key.misses), default=0)
+    def _staleness(self) -> Staleness:
+        return Staleness([miss for key in self.keys.values() for miss in key.misses])
 
     def _is_lost(self, miss: Miss) -> bool:
-        return miss.may_be_lost and miss.is_lost(self._max_lag)  # the first is cheap, the second needs all keys
+        return miss.may_be_lost and not self._staleness.explains(miss)  # the first is cheap, the second needs all keys
 
     def diagnose(self, violation: Violation) -> Violation:
         """Return the violation with the name of its anomaly, and a sentence that agrees with that."""
@@ -111,8 +116,8 @@ class KeyAnomalies:
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         """Return the remainder without the violation, and preferably without all others of its kind."""
         blocked, (ops, model) = violation.blocked, remainder
-        if model.name in ("bank", "unique-ids") and isinstance(model.step, BuiltInStep):
-            return Remainder((), model)  # these models have only one kind of violation
+        if model.name == "unique-ids" and isinstance(model.step, BuiltInStep):
+            return Remainder((), model)  # this model has only one kind of violation
         return Remainder(_forget_outcomes(ops, lambda op: op.call_rank == blocked.call_rank), model)
 
 
@@ -257,6 +262,12 @@ class _CounterAnomalies(_ValueAnomalies):
     def _adds(self) -> Sequence[Operation]:
         return [op for op in self.whole.ops if op.f == "add" and type(op.value) is int]
 
+    @cached_property
+    def _extreme_totals(self) -> list[list[int]]:
+        """The lowest and the highest total that each prefix of the additions can reach."""
+        amounts = ([bound(0, add.value) for add in self._adds] for bound in (min, max))
+        return [list(accumulate(part, initial=self._initial)) for part in amounts]
+
     def _find_misses(self) -> Sequence[Miss]:
         return list(counter_misses(self.whole.ops, self._initial))
 
@@ -267,9 +278,42 @@ class _CounterAnomalies(_ValueAnomalies):
         """Return whether a read has a total that no subset of the additions so far comes near."""
         if op.f != "read" or not op.returned:
             return False
-        amounts = [add.value for add in self._adds if add.call_rank < op.return_rank]
-        lowest, highest = (self._initial + sum(bound(0, amount) for amount in amounts) for bound in (min, max))
+        count = bisect_left(self._adds, op.return_rank, key=attrgetter("call_rank"))
+        lowest, highest = (totals[count] for totals in self._extreme_totals)
         return type(op.result) is not int or not lowest <= op.result <= highest
+
+
+class _BankAnomalies(_ValueAnomalies):
+    """A total is wrong for a moment if a read sees half of a transfer, and for good if that half is lost."""
+
+    def _total(self, read: Operation) -> object:
+        """Return the total that the read saw, or None if it is no collection of amounts."""
+        try:
+            total = total_of(read.result, overdrafts=True)
+        except ModelError:
+            return None
+        return None if isinstance(total, str) else total
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        return op.f == "read" and op.status == "ok" and self._total(op) is None
+
+    def _find_misses(self) -> Sequence[Miss]:
+        reads = (op for op in paced(self.whole.ops) if op.f == "read" and op.status == "ok" and op.returned)
+        totals = [(read, total) for read in reads if (total := self._total(read)) is not None]
+        initial = self.whole.model.initial
+        return list(bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
+
+    def _name(self, op: Operation) -> AnomalyName | None:
+        name = super()._name(op)
+        return AnomalyName.WRONG_TOTAL if name is AnomalyName.STALE_READ else name
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return self._name(violation.blocked)
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        if self._name(violation.blocked) is None:  # a negative balance
+            return remainder._replace(model=models.bank(remainder.model.initial, overdrafts=True))
+        return super().remove(violation, remainder)
 
 
 class _SetAnomalies(KeyAnomalies):
@@ -357,6 +401,8 @@ def _class_for(model: Model) -> type[KeyAnomalies]:
         return _RegisterAnomalies
     if model.datatype in QUEUES and starts_empty(model):
         return _QueueAnomalies
+    if model.name == "bank" and isinstance(model.step, BuiltInStep):
+        return _BankAnomalies
     if model.name in MAPS and isinstance(model.step, BuiltInStep) and model.satisfiable is not None:
         return _MapAnomalies
     return {"counter": _CounterAnomalies, "set": _SetAnomalies}.get(model.datatype, KeyAnomalies)

@@ -2,16 +2,19 @@
 
 As in Jepsen's `set-full` checker, a missed write is stale if a later read sees it, and lost if none does. That is not
 enough for a register, whose value is often overwritten before another read can see it, nor for the last writes of a
-history. So a write counts as lost only if it was also missing for much longer than the reads that are known to be
-stale were behind. This only names a violation: no verdict depends on it.
+history. So a write counts as lost only if the reads that are known to be stale do not explain it either: it was missing
+for much longer than they were behind, or in a way in which none of them was. This only names a violation: no verdict
+depends on it.
 """
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from functools import partial
-from itertools import accumulate
-from operator import attrgetter
+from enum import Flag, auto
+from functools import partial, reduce
+from itertools import accumulate, groupby
+from math import inf
+from operator import attrgetter, or_
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,8 +30,20 @@ LAG_MARGIN = 2
 """The longest lag in a history is only a sample, so a stale read may be somewhat further behind."""
 
 MAX_READS_COMPARED = 100
+MAX_WRITES_COMPARED = 20
+"""Of the writes that a read missed, this many of the oldest and of the newest are examined, which keeps time linear."""
 
 _call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
+
+
+class Symptom(Flag):
+    """What a read cannot show if it comes from a single copy that applies all writes in order, however late."""
+
+    NONE = 0
+    REGRESSION = auto()
+    """An earlier read had already seen the missed write."""
+    GAP = auto()
+    """The read saw a write that was called after the missed one had completed."""
 
 
 class Miss(NamedTuple):
@@ -36,7 +51,7 @@ class Miss(NamedTuple):
 
     `age` is the time from the oldest write that the read missed to the read. `lag` is the part of that time for which
     the read is known to be merely stale. `may_be_lost` is false if later reads show that nothing was lost, or if a
-    single read is the only sign of it.
+    single read is the only sign of it. If the value `is_overwritten` later, no read can settle the question.
     """
 
     read: Operation
@@ -44,10 +59,22 @@ class Miss(NamedTuple):
     age: float
     lag: float
     may_be_lost: bool
+    symptoms: Symptom = Symptom.NONE
+    is_overwritten: bool = False
 
-    def is_lost(self, max_lag: float) -> bool:
-        """Return whether the write is lost, given the longest `lag` of the whole history."""
-        return self.may_be_lost and self.age >= LAG_MARGIN * max_lag
+
+class Staleness:
+    """How far behind the stale reads of a whole history are, and which symptoms they have."""
+
+    def __init__(self, misses: Sequence[Miss]) -> None:
+        self._max_lag = max((miss.lag for miss in misses), default=0)
+        self._max_possible_lag = max((miss.age for miss in misses if miss.lag), default=0)
+        self._symptoms = reduce(or_, {miss.symptoms for miss in misses if not miss.may_be_lost}, Symptom.NONE)
+
+    def explains(self, miss: Miss) -> bool:
+        """Return whether the miss may be one more stale read. One that is overwritten gets the benefit of the doubt."""
+        max_lag = self._max_possible_lag if miss.is_overwritten else self._max_lag
+        return miss.age < LAG_MARGIN * max_lag and miss.symptoms in self._symptoms
 
 
 def call_time(op: Operation) -> float:
@@ -61,7 +88,7 @@ def return_time(op: Operation) -> float:
 
 def _last_fault_before(fault_times: Sequence[float], time: float) -> float:
     index = bisect_right(fault_times, time)
-    return fault_times[index - 1] if index else float("-inf")
+    return fault_times[index - 1] if index else -inf
 
 
 # -- registers
@@ -80,9 +107,13 @@ def register_misses(
         if is_read and stale.overwritten is not None and (missed := register.writes_missed_by(stale.observation)):
             misses.append((read, missed))
             reads_by_oldest_write.setdefault(missed[0].operation.call_rank, []).append(read)
+    newest_missed = {missed[0].operation.call_rank: missed[-1].operation for _, missed in misses}
     for read, missed in paced(misses):
-        reads = reads_by_oldest_write[missed[0].operation.call_rank]
-        yield register.describe_miss(read, missed, is_repeated=reads[0].return_rank < reads[-1].call_rank)
+        oldest_rank = missed[0].operation.call_rank
+        first, last = reads_by_oldest_write[oldest_rank][0], reads_by_oldest_write[oldest_rank][-1]
+        # After a loss, the next write takes effect. A copy that is stuck misses that one too, until it catches up.
+        is_stuck = first.return_rank < newest_missed[oldest_rank].call_rank and register.changes_after(last)
+        yield register.describe_miss(read, missed, is_repeated=first.return_rank < last.call_rank, is_stuck=is_stuck)
 
 
 class _Register:
@@ -100,6 +131,9 @@ class _Register:
         self._last_reader = {observation.value: observation.operation for observation in self.observations}
         self._write_counts = Counter([initial, *(write.value for write in writes)])
         self.writes = [self._complete_when_read(write) for write in writes]
+        self._writes_by_value = defaultdict[Hashable, list[Operation]](list)
+        for write in self.writes:
+            self._writes_by_value[write.value].append(write.operation)
         self._last_fault_before = partial(_last_fault_before, fault_times)
         self._last_stale_at: dict[int, float] = {}  # by the oldest write that was missed
         updates = (write.operation for write in writes if counts_versions)
@@ -115,55 +149,73 @@ class _Register:
         return replace(write, operation=replace(op, return_rank=reader.return_rank, return_time=reader.return_time))
 
     def writes_missed_by(self, observation: Observation) -> list[Update]:
-        """Return the writes between that of the observed value and the read, in order of their returns."""
-        read, later_writes, source_return = observation.operation, [], -1
-        end = bisect_left(self.writes, read.call_rank, key=lambda write: write.operation.call_rank)
-        for index in paced(reversed(range(end))):
-            write = self.writes[index]
-            if write.value == observation.value:
-                source_return = write.operation.return_rank
-                break
-            later_writes.append(write)
-        missed = [
-            write
-            for write in later_writes
-            if source_return < write.operation.call_rank and write.operation.return_rank < read.call_rank
-        ]
+        """Return writes between that of the observed value and the read, in order of their returns."""
+        read, sources = observation.operation, self._writes_by_value[observation.value]
+        source_count = bisect_left(sources, read.call_rank, key=_call_rank)
+        source_return = sources[source_count - 1].return_rank if source_count else -1
+        start, end = (
+            bisect_left(self.writes, rank, key=lambda write: write.operation.call_rank)
+            for rank in (source_return, read.call_rank)
+        )
+        middle = min(start + MAX_WRITES_COMPARED, end)
+        examined = self.writes[start:middle] + self.writes[max(middle, end - MAX_WRITES_COMPARED) : end]
+        missed = [write for write in examined if write.operation.return_rank < read.call_rank]
         return sorted(missed, key=lambda write: write.operation.return_rank)
 
-    def describe_miss(self, read: Operation, missed: Sequence[Update], *, is_repeated: bool) -> Miss:
+    def changes_after(self, read: Operation) -> bool:
+        """Return whether the last operation to see the register came after the read, and saw another value."""
+        last = self.observations[-1]
+        return last.operation.call_rank > read.call_rank and last.value != value_after(read)
+
+    def describe_miss(self, read: Operation, missed: Sequence[Update], *, is_repeated: bool, is_stuck: bool) -> Miss:
         """Return the miss of a read. Reads must be given in order of their returns.
 
-        If it `is_repeated`, reads that do not overlap missed the same write.
+        If it `is_repeated`, reads that do not overlap missed the same write. If the register `is_stuck`, they also
+        missed writes that were made in the meantime, and later reads do not.
         """
         oldest, newest = missed[0].operation, missed[-1].operation
-        survivors = self._find_survivors(read, missed)
-        lag = call_time(read) - return_time(survivors[0].operation) if survivors else 0
-        # One read alone cannot tell a lost write from a lagging replica, unless a fault may have caused the loss.
-        follows_fault = self._last_fault_before(return_time(read)) >= return_time(oldest)
-        # A replica that was known to be stale stays the likely cause until the next fault.
-        stale_at = self._last_stale_at.get(oldest.call_rank)
-        is_still_stale = stale_at is not None and stale_at > self._last_fault_before(return_time(read))
-        if len(survivors) == len(missed):
+        last_fault = self._last_fault_before(return_time(read))
+        stale_since = self._kept_since(read, missed)
+        is_known_stale = stale_since <= return_time(oldest)
+        if not is_known_stale and self._comes_from_old_copy(read, missed):
+            # All copies may have lost what was written before the last fault, so that part is no proof of lag.
+            is_known_stale, stale_since = True, min(stale_since, max(return_time(oldest), last_fault))
+        if is_known_stale:
             self._last_stale_at[oldest.call_rank] = return_time(read)
-        may_be_lost = len(survivors) < len(missed) and (is_repeated or follows_fault) and not is_still_stale
-        return Miss(read, newest, call_time(read) - return_time(oldest), lag, may_be_lost)
+        # A copy that was known to be stale stays the likely cause until the next fault.
+        is_still_stale = self._last_stale_at.get(oldest.call_rank, -inf) > last_fault
+        is_regression = any(self._is_read_before(write, read) for write in missed)
+        is_stale = is_known_stale or is_still_stale or (is_stuck and not is_regression)
+        return Miss(
+            read,
+            newest,
+            age=call_time(read) - return_time(oldest),
+            lag=max(call_time(read) - stale_since, 0),
+            # One read alone cannot tell a lost write from a lagging replica, unless a fault may have caused the loss.
+            may_be_lost=(is_repeated or last_fault >= return_time(oldest)) and not is_stale,
+            symptoms=Symptom.REGRESSION if is_regression else Symptom.NONE,
+            is_overwritten=self.changes_after(read),
+        )
 
-    def _find_survivors(self, read: Operation, missed: Sequence[Update]) -> Sequence[Update]:
-        """Return those of the missed writes that the system is known to have kept.
+    def _kept_since(self, read: Operation, missed: Sequence[Update]) -> float:
+        """Return when the oldest missed write completed that the system is known to have kept, or infinity.
 
         A write that is read later speaks for the writes that it has overwritten, but only back to the last fault: a
         node that restarts without its data also accepts new writes.
         """
-        if self._versions_continue(read, missed) or self._alternates(read):
-            return missed
-        seen_later = [write for write in missed if self._is_read_after(write, read)]
-        if not seen_later:
-            return ()
-        if any(self._first_reader[write.value].return_rank < read.call_rank for write in seen_later):
-            return missed  # seen both before and after the read, which therefore came from an old copy
-        fault_time = self._last_fault_before(return_time(seen_later[0].operation))
-        return [write for write in missed if return_time(write.operation) >= fault_time]
+        times = [return_time(write.operation) for write in missed]
+        if self._versions_continue(read, missed):
+            return times[0]
+        seen_later = next((write for write in missed if self._is_read_after(write, read)), None)
+        if seen_later is None:
+            return inf
+        fault_time = self._last_fault_before(return_time(seen_later.operation))
+        return min(time for time in times if time >= fault_time)
+
+    def _comes_from_old_copy(self, read: Operation, missed: Sequence[Update]) -> bool:
+        """Return whether a missed write was seen both before and after the read, or values alternate after it."""
+        is_seen_around = (self._is_read_before(write, read) and self._is_read_after(write, read) for write in missed)
+        return any(is_seen_around) or self._alternates(read)
 
     def _alternates(self, read: Operation) -> bool:
         """Return whether another value is read next and then this one again, with no fault since the read.
@@ -182,6 +234,10 @@ class _Register:
             elif later.operation.call_rank > other_return:
                 return True
         return False
+
+    def _is_read_before(self, write: Update, read: Operation) -> bool:
+        reader = self._first_reader.get(write.value)
+        return reader is not None and reader.return_rank < read.call_rank
 
     def _is_read_after(self, write: Update, read: Operation) -> bool:
         reader = self._last_reader.get(write.value)
@@ -259,18 +315,25 @@ def set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
     reads = [op for op in paced(ops) if op.f == "read" and op.status == "ok" and op.returned]
     evidence = sorted([*reads, *(add for add in adds.values() if add.returned)], key=_return_rank, reverse=True)
     present_since: dict[Hashable, float] = {}
-    last_miss: dict[Hashable, Operation] = {}
+    already_read: set[Hashable] = set()
+    last_miss: dict[Hashable, tuple[Operation, Symptom]] = {}
     missing: set[Hashable] = set()
     for read in paced(reads):
         while evidence and evidence[-1].return_rank < read.call_rank:
             op = evidence.pop()
             shown = {op.value} if op.f == "add" else elements(op.result) & adds.keys()
             present_since |= dict.fromkeys(shown - present_since.keys(), return_time(op))
-        missing = present_since.keys() - elements(read.result)
-        last_miss |= dict.fromkeys(missing, read)
-    for element, read in last_miss.items():
+            if op.f == "read":
+                already_read |= shown
+        if not (missing := present_since.keys() - elements(read.result)):
+            continue
+        newest_call = max((adds[element].call_rank for element in elements(read.result) & adds.keys()), default=-1)
+        for element in missing:
+            symptoms = Symptom.REGRESSION if element in already_read else Symptom.NONE
+            last_miss[element] = read, (symptoms | Symptom.GAP if adds[element].return_rank < newest_call else symptoms)
+    for element, (read, symptoms) in last_miss.items():
         age, is_missing_at_end = call_time(read) - present_since[element], element in missing
-        yield Miss(read, adds[element], age, 0 if is_missing_at_end else age, is_missing_at_end)
+        yield Miss(read, adds[element], age, 0 if is_missing_at_end else age, is_missing_at_end, symptoms)
 
 
 # -- counters
@@ -285,16 +348,36 @@ def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
     if not only_grows(ops):
         return
     totals = list(accumulate((add.value for add in adds), initial=initial))
+    reads = [op for op in paced(ops) if op.returned and reports_total(op) and type(op.result) is int]
+    reads_by_return = sorted(reads, key=_return_rank)
+    highest_read = list(accumulate((read.result for read in reads_by_return), max, initial=initial))
     has_caught_up = False
-    for read in paced([op for op in reversed(ops) if op.returned and reports_total(op) and type(op.result) is int]):
+    for read in paced(reads[::-1]):
         completed = bisect_left(adds, read.call_rank, key=_return_rank)
         if read.result >= totals[completed]:
             has_caught_up = True
         elif read.result >= initial:
             oldest = adds[bisect_right(totals, read.result) - 1]
             age = call_time(read) - return_time(oldest)
-            yield Miss(read, adds[completed - 1], age, age if has_caught_up else 0, not has_caught_up)
+            is_regression = read.result < highest_read[bisect_left(reads_by_return, read.call_rank, key=_return_rank)]
+            symptoms = Symptom.REGRESSION if is_regression else Symptom.NONE
+            yield Miss(read, adds[completed - 1], age, age if has_caught_up else 0, not has_caught_up, symptoms)
 
 
 def only_grows(ops: Iterable[Operation]) -> bool:
     return all(type(op.value) is int and op.value >= 0 for op in paced(ops) if op.f == "add")
+
+
+# -- banks
+
+
+def bank_misses(totals: Sequence[tuple[Operation, object]], expected: object) -> Iterator[Miss]:
+    """Yield a miss for each read with a wrong total. Part of a transfer may be lost if no later total is right."""
+    groups = [
+        (is_right, [read for read, _ in group]) for is_right, group in groupby(totals, lambda t: t[1] == expected)
+    ]
+    for index, (is_right, reads) in enumerate(groups):
+        is_last, is_repeated = index == len(groups) - 1, reads[0].return_rank < reads[-1].call_rank
+        for read in () if is_right else reads:
+            age = return_time(read) - call_time(reads[0])
+            yield Miss(read, read, age, 0 if is_last else age, is_last and is_repeated)

@@ -38,7 +38,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     total = (
         None
         if start is None
-        else _total((start,) if isinstance(start, int | float | Decimal) else start, overdrafts=True)
+        else total_of((start,) if isinstance(start, int | float | Decimal) else start, overdrafts=True)
     )
     if isinstance(total, str):
         raise ModelError(f"model bank: the initial value must be the total or all balances: {total}")
@@ -46,7 +46,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     def step(total: State, operation: Operation) -> State | Illegal:
         if operation.f == "transfer" or operation.status != "ok":
             return total
-        found = _total(operation.result, overdrafts)
+        found = total_of(operation.result, overdrafts)
         return found if not isinstance(found, str) and total in (None, found) else ILLEGAL
 
     return Model(
@@ -61,7 +61,7 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     )
 
 
-def _total(balances: State, overdrafts: bool) -> int | Fraction | str:
+def total_of(balances: State, overdrafts: bool) -> int | Fraction | str:
     """Return the sum of the balances, or what is wrong with one of them."""
     named: Sequence[tuple[State, State]]
     if isinstance(balances, Mapping):
@@ -106,7 +106,7 @@ def _wrong_total(initial: State, overdrafts: bool) -> FindAnomaly:
         expected = initial
         reads = (one for one in operations if one.f == "read" and one.status == "ok" and one.returned)
         for one in paced(sorted(reads, key=lambda one: one.return_rank)):
-            total = _total(one.result, overdrafts)
+            total = total_of(one.result, overdrafts)
             if isinstance(total, str):
                 return Anomaly((one,), one, f", but {total}")
             if expected is None:
