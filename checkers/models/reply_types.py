@@ -82,6 +82,9 @@ class _Evidence(Struct):
     written: dict[str, object] = {}  # by spelling
     well_typed: dict[Field, set[object]] = {}  # without null and empty collections
     first_return: dict[tuple[Field, Key], int] = {}  # of such a reply
+    first_insertion: dict[Key, int] = {}  # the return of the first update that made the object non-empty
+    shrinking_keys: set[Key] = set()  # those that an update may have made empty again
+    added: set[tuple[Key, object]] = set()  # to a set
     has_match: bool = False  # whether a `cas` or `contains` has found a value equal to its argument
 
 
@@ -109,6 +112,14 @@ class ReplySurvey:
         for operation in self._history:
             for value in _written(operation, self.datatype):
                 evidence.written.setdefault(_spelled(value), value)
+                if self.datatype == "set":
+                    evidence.added.add((operation.key, value))
+            for is_insertion in _changes(operation, self.datatype):
+                if not is_insertion:
+                    evidence.shrinking_keys.add(operation.key)
+                elif operation.status == "ok":
+                    first = evidence.first_insertion.get(operation.key, NEVER)
+                    evidence.first_insertion[operation.key] = min(first, operation.return_rank)
             evidence.has_match |= _comparison_result(operation) is True
             for field, values in _fields(operation, self.datatype):
                 if well_typed := [value for value in values if self._shows_type(field, value)]:
@@ -162,18 +173,50 @@ class ReplyTypes:
         return f"{shown(value)} is {type_of(value)}, unlike all that was written, such as {shown(example)}"
 
     def _is_corrupt(self, operation: Operation, field: Field, value: object) -> bool:
-        """Return whether other replies show that the client records this field in the right type."""
+        """Return whether the client records other replies in the right type, and no mistake of it explains this one."""
         evidence, datatype = self._survey.evidence, self._survey.datatype
         is_numeral = fullmatch(NUMERAL, _spelled(value)) is not None
         if datatype == "lock" or (datatype == "bank" and is_numeral):  # refusals and decimals have many spellings
             return False
         if value is None:  # which may be how the client says that the object does not exist yet
-            return field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank
-        if (datatype, field.f) == ("set", "read") and not self._is_wrong(Field(field.f), value):
-            return False  # the model accepts a single element in place of a list
+            if field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank:
+                return True
+            if field.f != "read" or self._may_be_empty(operation):
+                return False
+        elif (datatype, field.f) == ("set", "read") and self._may_stand_for_set(operation, value):
+            return False
+        elif field.f == "cas" and field not in evidence.well_typed and self._is_binary_noise(value):
+            field = Field("read")  # a client may convert reads and not refusals, but that does not produce noise
         # A client that converts nothing may still return a default of the right type, as in `get(key) or 0`.
-        defaults = self._initial if is_numeral or _spelled(value) in evidence.written else ()
+        defaults = self._initial if value is None or is_numeral or _spelled(value) in evidence.written else ()
         return any(other not in defaults for other in evidence.well_typed.get(field, ()))
+
+    def _may_be_empty(self, read: Operation) -> bool:
+        """Return whether the read may have found nothing. One with an argument may ask for only some registers."""
+        evidence = self._survey.evidence
+        if read.key in evidence.shrinking_keys or (
+            self._survey.datatype == "multi-register" and read.value is not None
+        ):
+            return True
+        return evidence.first_insertion.get(read.key, NEVER) > read.call_rank
+
+    def _may_stand_for_set(self, read: Operation, value: object) -> bool:
+        """Return whether the value is an element without its list, or 0 or false for a set that may be empty."""
+        if self._is_wrong(Field(read.f), value):
+            return False
+        is_element = value in self._initial or (read.key, value) in self._survey.evidence.added
+        return is_element or (not value and self._may_be_empty(read))
+
+    def _is_binary_noise(self, value: object) -> bool:
+        """Return whether the value is text with unprintable characters that are not just padding of a known value.
+
+        Anything else may be an encoded or wrapped value, or an error message.
+        """
+        if not isinstance(value, str):
+            return False
+        printable = "".join(character for character in value if character.isprintable() or character.isspace())
+        is_known = printable in self._survey.evidence.written or printable in map(_spelled, self._initial)
+        return printable != value and not is_known
 
     def without_mistyped(self, history: History, replies: Collection[MistypedReply]) -> History:
         """Return the history in which these replies constrain nothing, so that any violation is independent of them.
@@ -296,6 +339,19 @@ def _written(operation: Operation, datatype: str) -> list[object]:
     elif operation.f in UPDATES:
         values = (str(operation.value) if operation.f == "append" else operation.value,)
     return [value for value in values if not _is_missing(operation.f, value)]
+
+
+def _changes(operation: Operation, datatype: str) -> list[bool]:
+    """Return, for each change that an update may have made, whether it inserts something rather than removes it."""
+    if operation.status == "fail":
+        return []
+    if datatype == "counter" and operation.f == "add" and type(operation.value) is int and operation.value != 0:
+        return [operation.value > 0]
+    if datatype == "set" and operation.f in ("add", "remove"):
+        return [operation.f == "add"]
+    if datatype == "multi-register":
+        return [value is not None for value in _step_values(operation, datatype, writes=True)]
+    return []
 
 
 def _step_values(operation: Operation, datatype: str, writes: bool) -> list[object]:

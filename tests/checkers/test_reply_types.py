@@ -188,6 +188,52 @@ def test_a_counter_may_read_as_null_only_until_it_has_had_a_value():
     assert outcome(history(*counted, call("read")), "counter") == "invalid"
 
 
+@pytest.mark.parametrize(
+    ("actual", "expected"),
+    [
+        *((actual, "invalid") for actual in (ZEROS, "\x7fELF\x02")),
+        *((actual, "client") for actual in ("1", "1\r\n", "1\0\0\0", "MQ==", b"\0\0\0\1", [1], {"value": 1})),
+        *((actual, "client") for actual in ("", "nil", "compare failed")),
+    ],
+)
+def test_a_refusal_is_corrupt_unless_a_missing_conversion_explains_it(actual, expected):
+    refusal = call("cas", [2, 3], actual=actual, **REFUSED)
+    assert outcome(history(WRITE, call("read", None, 1), refusal), "cas-register") == expected
+    assert outcome(history(WRITE, refusal), "cas-register") == "client"
+
+
+ADD, NULL_READ, WRITE_X = call("add", 1), call("read"), call("write", {"x": 1})
+WELL_TYPED = {
+    "counter": (ADD, call("read", None, 1)),
+    "set": (call("add", 7), call("read", None, [7])),
+    "multi-register": (WRITE_X, call("read", None, {"x": 1})),
+}
+SECOND_KEY = {
+    "counter is gone": ("invalid", ADD, NULL_READ),
+    "counter is gone, and was null at first": ("invalid", NULL_READ, ADD, NULL_READ),
+    "counter does not exist yet": ("client", NULL_READ, ADD),
+    "counter may not exist yet": ("client", call("add", 1, status="info"), NULL_READ),
+    "counter had a failed addition": ("client", call("add", 1, status="fail"), NULL_READ),
+    "counter is back at zero": ("client", ADD, call("add", -1), NULL_READ),
+    "counter never left zero": ("client", call("add", 0), NULL_READ),
+    "multi-register is gone": ("invalid", WRITE_X, NULL_READ),
+    "multi-register does not exist yet": ("client", NULL_READ, WRITE_X),
+    "multi-register was cleared": ("client", WRITE_X, call("write", {"x": None}), NULL_READ),
+    "set reads as a number that nobody added": ("invalid", ADD, call("read", None, 9)),
+    "set reads as an element of another key": ("invalid", ADD, call("read", None, 7)),
+    "set reads as zero after an addition": ("invalid", ADD, call("read", None, 0)),
+    "set reads as zero while it is empty": ("client", call("read", None, 0), ADD),
+    "set reads as one of its elements": ("client", ADD, call("add", 2), call("read", None, 2)),
+}
+
+
+@pytest.mark.parametrize("case", SECOND_KEY)
+def test_null_or_a_bare_element_is_corrupt_unless_it_may_stand_for_the_object(case):
+    (expected, *calls), model = SECOND_KEY[case], model_of(case)
+    assert outcome(history(*on("a", *WELL_TYPED[model]), *on("b", *calls)), model) == expected
+    assert outcome(history(*on("b", *calls)), model) == "client"
+
+
 def test_the_other_elements_of_a_single_read_show_the_right_type():
     assert outcome(history(call("add", 1), call("add", 2), call("read", None, [1, ZEROS])), "set") == "invalid"
 
