@@ -7,7 +7,7 @@ elements. The checker for those can tell the two apart.
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from splitbrain.checkers.budget import Meter, SpentError, paced, paced_by
 from splitbrain.checkers.explain.diagnosis import LOSSES
@@ -17,7 +17,7 @@ from splitbrain.checkers.linearizable import check
 from splitbrain.checkers.linearizable.all_violations import Violations, find_all_violations
 from splitbrain.checkers.loops.dependencies import REALTIME
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_of
+from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Isolation, Verdict, Violation
 from splitbrain.checkers.transactions.levels import level_named
 
@@ -29,19 +29,38 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     if level_named(isolation.level).time != REALTIME:
         return Violations((), is_complete=True)
     are_lists = isolation.model == LIST_APPEND
+    transactions, is_well_formed = [], True
     try:
         with paced_by(meter):
-            transactions = [(op, _external_steps(op, are_lists)) for op in paced(history) if op.status != "fail"]
-    except (SpentError, ModelError):
+            for op in paced(history):
+                try:
+                    if op.status != "fail":
+                        transactions.append((op, _external_steps(op, are_lists)))
+                except ModelError:
+                    is_well_formed = False
+                    transactions.append(_without_reply(op, are_lists))
+    except SpentError:
         return Violations((), is_complete=False)
     width = max((len(steps) for _, steps in transactions), default=1)
     ops = [op for transaction, steps in transactions for op in _as_operations(transaction, steps, width)]
     result = check(History(ops, history.source), "set" if are_lists else "register", meter=meter)
     if result.violation is None:
-        return Violations((), is_complete=result.verdict is Verdict.VALID)
+        return Violations((), is_complete=is_well_formed and result.verdict is Verdict.VALID)
     violations, is_complete = find_all_violations(result, meter, fault_times)
     lost = [violation for violation in violations if violation.anomaly in LOSSES]
-    return Violations([_with_transaction_ranks(violation, width) for violation in lost], is_complete)
+    return Violations([_with_transaction_ranks(violation, width) for violation in lost], is_well_formed and is_complete)
+
+
+def _without_reply(transaction: Operation, are_lists: bool) -> tuple[Operation, list[TransactionStep]]:
+    """Return a malformed transaction as indeterminate, with the writes that it requested if those can be read.
+
+    Leaving out a write cannot make another one look lost. A read of its value is unexpected, which is not a loss.
+    """
+    unknown = structs.replace(transaction, status="info", result=None, return_time=None, return_rank=NEVER)
+    try:
+        return unknown, _external_steps(unknown, are_lists)
+    except ModelError:
+        return unknown, []
 
 
 def _as_operations(transaction: Operation, steps: Sequence[TransactionStep], width: int) -> Iterator[Operation]:
@@ -71,12 +90,18 @@ def _with_transaction_ranks(violation: Violation, width: int) -> Violation:
 
 
 def _external_steps(transaction: Operation, are_lists: bool) -> list[TransactionStep]:
-    """Return what other transactions can see: all appends, the last write of each key, and reads before either."""
+    """Return what other transactions can see: all appends, the last write of each key, and reads before either.
+
+    Reads that did not return a list where one is due are left out. Raises ModelError.
+    """
     reads, updates, written = [], {}, set()
-    for step in steps_of(transaction, are_lists):
+    for step in steps_with_raw_reads(transaction, are_lists):
         if step.action != "r":
             written.add(step.key)
             updates[step if are_lists else step.key] = step
-        elif transaction.status == "ok" and step.key not in written:
-            reads.append(step)
+        elif step.key not in written and step.value is not UNSET:
+            if not are_lists or isinstance(step.value, tuple):
+                reads.append(step)
+            elif step.value is None:
+                reads.append(step._replace(value=()))
     return [*reads, *updates.values()]

@@ -68,6 +68,12 @@ def has_appends(values: Iterable[object]) -> bool:
 
 def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
+    steps = steps_with_raw_reads(operation, are_lists)
+    return [_as_list(step) if step.action == "r" else step for step in steps] if are_lists else steps
+
+
+def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[TransactionStep]:
+    """Like `steps_of`, but a read of a list may have returned anything. Raises ModelError."""
     asked, answered = operation.value, operation.result
     if asked is None and answered is None and operation.f != "txn":  # such as Jepsen's :init
         return []
@@ -79,7 +85,7 @@ def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
         raise ModelError("the transaction succeeded without a result; expected its steps, with what each read returned")
     if asked is not None and _requested(parsed(asked, are_lists)) != _requested(steps):
         raise ModelError(f"{shown(asked)} was answered with {shown(answered)}; expected the same steps")
-    return [_as_list(step) if step.action == "r" else step for step in steps] if are_lists else steps
+    return steps
 
 
 def recorded_steps(operation: Operation) -> object:

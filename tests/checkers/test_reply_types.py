@@ -15,6 +15,7 @@ from splitbrain.checkers.engines.decision import Answer
 from splitbrain.checkers.engines.reference import search
 from splitbrain.checkers.explain.counterexample import counterexample
 from splitbrain.checkers.explain.drawing import svg
+from splitbrain.checkers.linearizable.transaction_losses import find_lost_writes
 
 ZEROS = "\0\0\0\0"
 
@@ -149,6 +150,41 @@ def test_corruption_and_another_violation_of_the_same_key_are_both_reported(case
     update, read, stale = CASES[case]
     result = check(history(update, read(1), *[read(ZEROS), stale][::step]), model_of(case), all_keys=True)
     assert [json.dumps(ZEROS) in sentence for sentence in sentences(result)[:2]] == [True, False]
+
+
+def txn(*steps, **more):
+    return call("txn", [[action, key, None if action == "r" else value] for action, key, value in steps], steps) | more
+
+
+def losses(model, *calls):
+    """Return the losses in a history, and whether the search was complete. A corrupt read makes the history invalid."""
+    update, read, _ = CASES["list-append list" if model == "list-append" else model]
+    made = history(update, read(1), read(ZEROS), *calls)
+    violations, is_complete = find_lost_writes(made, check(made, model).isolation, Meter(Budget()), ())
+    return [violation.anomaly for violation in violations], is_complete
+
+
+APPEND_Y, EMPTY_Y = ["append", "y", 1], ["r", "y", []]
+
+
+@pytest.mark.parametrize("garbage", [ZEROS, 7, {"error": 5}, [1, ZEROS]])
+def test_a_corrupt_read_hides_no_loss_even_in_the_same_transaction(garbage):
+    corrupt, lost = ["r", "x", garbage], (["lost element"], True)
+    assert losses("list-append", txn(APPEND_Y), txn(corrupt), txn(EMPTY_Y)) == lost
+    assert losses("list-append", txn(corrupt, APPEND_Y), txn(EMPTY_Y)) == lost
+    assert losses("list-append", txn(APPEND_Y), txn(corrupt, ["r", "y", None])) == lost
+    assert losses("list-append", txn(APPEND_Y), txn(["r", "y", garbage]))[0] == []
+
+
+@pytest.mark.parametrize("reply", [ZEROS, [ZEROS], [["append", "z", ZEROS]]])
+@pytest.mark.parametrize(
+    ("model", "write", "empty", "loss"),
+    [("list-append", "append", [], "lost element"), ("rw-register", "w", None, "lost write")],
+)
+def test_a_transaction_with_a_malformed_reply_is_indeterminate(model, write, empty, loss, reply):
+    malformed, missed = txn([write, "y", 1], result=reply), txn(["r", "y", empty])
+    assert losses(model, malformed, missed) == ([], False)
+    assert losses(model, malformed, txn([write, "y", 2]), *[missed] * 3) == ([loss], False)
 
 
 WRITE, TEXT = call("write", 1), call("read", None, "1")
