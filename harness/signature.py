@@ -20,6 +20,7 @@ import msgspec
 _VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
 _ENCLOSED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 _MAX_MESSAGE_LENGTH = 2000
+_PREFIX_LENGTH = 50
 _MAX_WORDS = 20
 
 
@@ -87,11 +88,25 @@ def plain_words(message: str, values: Collection[str] = ()) -> str:
 
     Drops what is quoted or in brackets, these `values`, and each word with a digit or a symbol, such as a path.
     """
-    text, count = message.strip().partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
+    text, count = _mask_values(message.strip(), values).partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
     while count:  # brackets nest
         text, count = re.subn(_ENCLOSED, " ", text)
     words = (word.strip(",;:.!?") for word in text.split())
-    return " ".join([word for word in words if word not in values and re.sub("['_-]", "", word).isalpha()][:_MAX_WORDS])
+    return " ".join([word for word in words if re.sub("['_-]", "", word).isalpha()][:_MAX_WORDS])
+
+
+def _mask_values(message: str, values: Collection[str]) -> str:
+    """Return the message with a digit in place of each value, which also disqualifies a word such as "alice's".
+
+    Only whole values match, so that a value does not remove words that it merely shares with the message.
+    """
+    head = message[: _MAX_MESSAGE_LENGTH + _PREFIX_LENGTH]
+    candidates = (value for value in map(str.strip, values) if value[:_PREFIX_LENGTH] in head and value in message)
+    found = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
+    if not found:
+        return message
+    # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
+    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, found))})(?![^\W_])", "0", message)
 
 
 def without_details(words: str) -> str:

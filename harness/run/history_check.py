@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
@@ -121,8 +122,8 @@ def _first_failure(result: Result, history: History) -> Failure:
         return Failure(result.reason, result.anomaly.table(), result.anomaly)
     if result.violation is not None:
         return _describe(result.violation, result.reason)
-    values = {value for op in history for value in _strings([op.key, op.value, op.result, op.process])}
-    rule = plain_words(result.reason, values) or "the workload's check failed"
+    values = {text for op in history for text in _spellings([op.key, op.value, op.result, op.actual, op.process])}
+    rule = plain_words(result.reason, values | {"None", "True", "False"}) or "the workload's check failed"
     return Failure(result.reason, "", Told(rule, legacy_rule=without_details(result.reason)))
 
 
@@ -130,9 +131,16 @@ def _describe(violation: Violation, reason: str = "") -> Failure:
     return Failure(reason or f"not linearizable. {violation.statement}", violation.table(), counterexample(violation))
 
 
-def _strings(value: object) -> Iterator[str]:
-    if isinstance(value, str):
-        yield from value.split()
+def _spellings(value: object) -> Iterator[str]:
+    """Yield the value, or each value in a collection, as a message may have it outside of quotes and brackets."""
+    if isinstance(value, Mapping):
+        yield from _spellings([*value.items()])
     elif isinstance(value, list | tuple | frozenset):
         for item in value:
-            yield from _strings(item)
+            yield from _spellings(item)
+    elif isinstance(value, bytes):
+        yield value.decode(errors="replace")
+    elif value is None:
+        yield "null"
+    elif value is not UNSET and not isinstance(value, int):
+        yield str(value)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.explain.counterexample import counterexample
-from splitbrain.checkers.history import wording
+from splitbrain.checkers.history import Event, wording
 from splitbrain.checkers.raft.findings import Finding
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurements import Ending
 from splitbrain.harness.run.check import Check, Failure, failed_check
 from splitbrain.harness.run.exits import Exit
+from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.printed_results import printed_identity
 from splitbrain.harness.run.violation import crashed, unhealthy, unserved, unserved_meanwhile
 from splitbrain.harness.signature import (
@@ -130,6 +133,46 @@ def test_what_is_left_out_of_the_words_of_others():
 )
 def test_a_rule_has_only_the_ordinary_words_of_a_message(message, words):
     assert plain_words(message, {"banana"}) == words
+
+
+def custom_check(reason, result):
+    """Return the check of a run whose workload rejects a read of that result, and gives only a reason."""
+    rejection = Result(verdict=Verdict.INVALID, reason=reason, engine="custom", operations=1)
+    workload = SimpleNamespace(check=lambda *_: rejection)
+    test = SimpleNamespace(new_workload=lambda: workload, check_limit_s=60, time_limit_s=60)
+    events = [
+        Event(type="invoke", process=0, f="read", time=0),
+        Event(type="ok", process=0, f="read", value=result, time=1),
+    ]
+    return check_history(test, events, 0, lambda: None)
+
+
+@pytest.mark.parametrize(
+    ("printed", "result"),
+    [
+        ("alice", {"alice": -1}),
+        ("alice", [{"owner": {"name": "alice"}}]),
+        ("alice's", "alice"),
+        ("user_alice", "alice"),
+        ("alice", b"alice"),
+        ("b'alice and bob'", ["b", b"alice and bob"]),
+        *((text, text) for text in ("alice, bob!", "o'neil (jr.) smith", "two\nlines", "a) b", " and so on" * 500)),
+        *((str(value), value) for value in (None, True, False)),
+        *[("null", None), ("true", True), ("false", [False])],
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_no_value_is_in_the_signature_of_a_custom_check(printed, result):
+    reason = f"found {printed} in the ledger"
+    check = custom_check(reason, result)
+    assert signature_of("linearizable", check).rule == "found in the ledger"
+    assert legacy_signature("linearizable", check).rule == without_details(reason)
+
+
+@pytest.mark.parametrize("result", ["lost or stale?", "s", "ale", "'", ""])
+@pytest.mark.parametrize("reason", ["the leader's write is lost", "the leader's write is stale", "the flag is false"])
+def test_a_value_removes_no_words_that_it_only_shares_with_a_message(reason, result):
+    assert signature_of("linearizable", custom_check(reason, result)).rule == reason
 
 
 def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
