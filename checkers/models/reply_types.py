@@ -178,6 +178,8 @@ class ReplyTypes:
         is_numeral = fullmatch(NUMERAL, _spelled(value)) is not None
         if datatype == "lock" or (datatype == "bank" and is_numeral):  # refusals and decimals have many spellings
             return False
+        if _has_no_steps(operation, datatype):  # which may be the client's word for a commit or an abort
+            return False
         if value is None:  # which may be how the client says that the object does not exist yet
             if field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank:
                 return True
@@ -243,7 +245,7 @@ class ReplyTypes:
         if datatype == "multi-register" and operation.f == "read" and are_pairs(result):
             pairs = ((step.name, step.value) for step in steps(operation))
             return replace(operation, result=tuple(pair for pair in pairs if self._fits(operation, pair)))
-        if datatype in (LIST_APPEND, RW_REGISTER) or operation.f == "txn":
+        if (datatype in (LIST_APPEND, RW_REGISTER) or operation.f == "txn") and not _has_no_steps(operation, datatype):
             recorded = recorded_steps(operation)
             if not isinstance(recorded, tuple):
                 return replace(operation, result=None)
@@ -314,7 +316,9 @@ def _fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, Iterab
         return
     if (datatype, f) in RESULTS and not operation.echoed:
         yield Field(f, RESULTS[datatype, f]), (result,)
-    if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
+    if _has_no_steps(operation, datatype):
+        yield Field(f, (LIST,)), (result,)
+    elif datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
         values = _step_values(operation, datatype, writes=False)
         if datatype == LIST_APPEND:
             yield Field(f, (LIST, NULL)), values
@@ -341,6 +345,12 @@ def _written(operation: Operation, datatype: str) -> list[object]:
     return [value for value in values if not _is_missing(operation.f, value)]
 
 
+def _has_no_steps(operation: Operation, datatype: str) -> bool:
+    """Return whether a transaction of list-append or rw-register was answered with something other than a list."""
+    is_answered = operation.status == "ok" and operation.f == "txn" and datatype in (LIST_APPEND, RW_REGISTER)
+    return is_answered and not isinstance(operation.result, tuple | None)
+
+
 def _changes(operation: Operation, datatype: str) -> list[bool]:
     """Return, for each change that an update may have made, whether it inserts something rather than removes it."""
     if operation.status == "fail":
@@ -359,6 +369,7 @@ def _step_values(operation: Operation, datatype: str, writes: bool) -> list[obje
     with suppress(ModelError):
         if datatype == "multi-register":
             return [step.value for step in steps(operation) if step.writes == writes and step.value is not UNSET]
-        known = (step for step in parsed(recorded_steps(operation), datatype == LIST_APPEND) if step.value is not UNSET)
+        recorded = operation.value if writes and _has_no_steps(operation, datatype) else recorded_steps(operation)
+        known = (step for step in parsed(recorded, datatype == LIST_APPEND) if step.value is not UNSET)
         return [step.value for step in known if (step.action != "r") == writes]
     return []

@@ -187,6 +187,22 @@ def test_a_transaction_with_a_malformed_reply_is_indeterminate(model, write, emp
     assert losses(model, malformed, txn([write, "y", 2]), *[missed] * 3) == ([loss], False)
 
 
+@pytest.mark.parametrize("case", ["list-append element", "rw-register"])
+@pytest.mark.parametrize("reply", [ZEROS, "OK", {"error": 5}])
+@pytest.mark.parametrize("engine", ["auto", "reference"])
+def test_a_reply_without_steps_neither_hides_a_violation_nor_causes_one(case, reply, engine):
+    update, read, stale = CASES[case]
+    malformed = {"result": reply}
+
+    def judged(*calls):
+        return outcome(history(*calls), model_of(case), engine=engine)
+
+    assert judged(update, read(1) | malformed, stale) == "invalid"
+    assert judged(update | malformed, read(1), stale) == "invalid"
+    for last in (read(1), read("1"), stale):
+        assert judged(update | malformed, last) == "client"
+
+
 WRITE, TEXT = call("write", 1), call("read", None, "1")
 REFUSED = {"status": "fail", "error": "mismatch"}
 MIXED = {
