@@ -29,7 +29,7 @@ from splitbrain.harness.run.violation import (
     broken_invariants,
     crashed,
     stalled,
-    unhealthy,
+    unrecovered,
     unserved,
     unserved_meanwhile,
 )
@@ -209,7 +209,7 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     last = "fault was healed" if test.nemesis else "operation"
     if findings.unrecovered is not None:
-        return _standstill(unhealthy(findings.unrecovered, findings.unserved, limit_s, last))
+        return _standstill(*unrecovered(findings.unrecovered, findings.unserved, limit_s, last))
     if findings.unserved:
         return _standstill(unserved(findings.unserved, limit_s, last))
     workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
@@ -231,8 +231,8 @@ def _with_lease_caveat(check: Check) -> Check:
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _standstill(found: Standstill) -> Check:
-    return failed_check([Failure(found.sentence, "", found)])
+def _standstill(*found: Standstill) -> Check:
+    return failed_check([Failure(one.sentence, "", one) for one in found])
 
 
 def _stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:

@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
+from splitbrain.harness.agent.measurements import Ending
 from splitbrain.harness.run.exits import Exit
 from splitbrain.harness.run.stalls import Stall
 from splitbrain.harness.signature import Identity, without_details
@@ -21,6 +22,8 @@ from splitbrain.harness.systems.base import Problem
 
 MOST_KEYS = 100
 _KEYS_NAMED = 5
+_UNCAUGHT_EXCEPTION = 1
+"""The exit code of Python after an exception that nothing caught."""
 
 
 class BrokenInvariant(msgspec.Struct, frozen=True):
@@ -84,6 +87,27 @@ def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> S
     )
 
 
+def unrecovered(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> list[Standstill]:
+    """Return `unhealthy` once for each way in which nodes ended, or as it is if none did.
+
+    The rule then leaves out what else is wrong with the cluster, since that depends on which and how many nodes ended.
+    """
+    found = unhealthy(problem, keys, limit_s, last)
+    rules = {_exit_rule(ending) for ending in Problem.joined([problem]).endings}
+    return [msgspec.structs.replace(found, rule=rule) for rule in sorted(rules)] or [found]
+
+
+def _exit_rule(ending: Ending) -> str:
+    how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
+    return f"a node {how}{_exception(ending)}"
+
+
+def _exception(ending: Ending) -> str:
+    """Return the class of the exception that a node's last log line names, after a space; empty if it names none."""
+    found = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
+    return f" {found[0]}" if found else ""
+
+
 def unserved(keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
     """Return that a healthy cluster did not serve these keys in time."""
     names = ", ".join(map(str, keys[:_KEYS_NAMED]))
@@ -124,11 +148,14 @@ def stalled(stall: Stall, limit_s: float) -> Standstill:
 
 
 def crashed(crash: Exit) -> Told:
-    """Return that a node exited by itself. Of its last log line, the rule has only the class of an exception."""
-    rule, words = "a node exited by itself", crash.ending.words or ""
-    exception = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", words)
-    legacy_rule = f"{rule} {without_details(words)}".strip()
-    return Told(f"{rule} {exception[0]}" if exception else rule, time_ns=crash.latest_ns, legacy_rule=legacy_rule)
+    """Return that a node of the built-in Raft exited by itself.
+
+    The rule has the exit code, unless that is the usual one, and of the last log line only the class of an exception.
+    """
+    rule, ending = "a node exited by itself", crash.ending
+    code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
+    legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
+    return Told(f"{rule}{code}{_exception(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule)
 
 
 def _count(keys: Sequence[Key]) -> str:

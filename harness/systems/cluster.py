@@ -132,8 +132,9 @@ class Cluster(msgspec.Struct, frozen=True):
         return [FOREGROUND] if any(one.code == 0 for ended in endings.values() for one in ended) else []
 
     async def _last_words(self, nodes: Sequence[Node], what: str) -> list[Problem]:
-        """Return a line for each group of nodes that printed the same."""
+        """Return a line for each group of nodes that printed the same, with how each of them last ended."""
         words = await self.environment.on_all(nodes, self.environment.last_words)
+        endings = await self.environment.on_all(nodes, self.environment.endings)
         groups: dict[str, list[Node]] = {}
         for node in nodes:
             groups.setdefault(short(words[node] or "nothing", 500), []).append(node)
@@ -142,6 +143,7 @@ class Cluster(msgspec.Struct, frozen=True):
                 f"{', '.join(group)} {what}: {text}",
                 rule="and a node exited",
                 legacy_rule=f"ended and last printed {without_details(text)}".strip(),
+                endings=[endings[node][-1]._replace(words=words[node]) for node in group if endings[node]],
             )
             for text, group in groups.items()
         ]
