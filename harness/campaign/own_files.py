@@ -1,8 +1,9 @@
 """Tell the files that splitbrain wrote from those of a user, so that only the former are ever deleted.
 
-A file is recognised by its exact name and place, or because its run listed it (`run.node_files`). A directory is
-deleted only if nothing else is in it, and links are never followed. Each function returns paths in the order in which
-to delete them: the files that identify others come last, so that an interrupted deletion can be completed.
+A file is recognised by its name where that kind of run or campaign always has it, by its first bytes where it is
+optional, or because its run listed it (`run.node_files`). In doubt, it is the user's. A directory is deleted only if
+nothing else is in it, and links are never followed. Each function returns paths in the order in which to delete them:
+the files that identify others come last, so that an interrupted deletion can be completed.
 """
 
 from __future__ import annotations
@@ -13,22 +14,37 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from splitbrain.checkers.result import Verdict
 from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN, JOB, PRUNED
-from splitbrain.harness.catalogue.facts import read_json, read_test
+from splitbrain.harness.catalogue.facts import read_json, read_results, read_test
 from splitbrain.harness.run.node_files import list_node_files
 from splitbrain.harness.run.shrink import summary as shrink
 
-_RUN_FILES = (
-    *(store.HISTORY, store.NODE_FILES, store.ARTEFACT, "output.txt", shrink.SUMMARY, "timeline.txt"),
-    *(store.REPORT, store.PAGE, "report.png", "report.svg", store.CHECK_STATE),
-    *(store.INTERRUPTED, store.RESULTS, store.DEFINITION, "row.json", "job.json"),
-)
+_OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
+_JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
 _CAMPAIGN_FILES = (
     *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md"),
-    *(store.SUMMARY, "lock", CAMPAIGN),
+    *(store.SUMMARY, _LOCK, CAMPAIGN),
 )
+_WRITTEN_IN_PLACE = frozenset({store.HISTORY, store.REPORT, _OUTPUT, _LOCK})
+"""These never have a temporary file."""
+
+_MARKS = {
+    store.PAGE: rb"<!doctype html>\n(?:.*\n){4}.*default-src 'none'; script-src 'sha256-.*'; style-src 'unsafe-inline'",
+    "report.md": rb"# .*\n\n\d+ runs: \d+ valid, ",
+    "gate.md": rb"# .*: gate (?:not )?passed \(",
+    "gate.json": rb'\{\n  "campaign": ".*",\n  "verdict": ',
+    "junit.xml": rb'<\?xml .*\n<testsuites name=(".*")>\n  <testsuite name=\1 tests=',
+    store.INTERRUPTED: rb"\Z",
+    ".png": rb"(?s)\x89PNG.*tEXtSoftware\x00" + store.IMAGE_CREATOR.encode(),
+    ".svg": rb"(?s)<\?xml .*<dc:title>" + store.IMAGE_CREATOR.encode() + rb"</dc:title>",
+}
+"""How the optional files begin, by name or suffix. Images of earlier releases have no mark, so they stay."""
+_MARK_BYTES = 4096
+
 _GATE_IMAGE = r"failure-\d+\.png"
+_JOB_DIRECTORY = rf"\.?{JOB}|latest(\.\d+)?"
 _LINK = r"latest|\.latest\.[0-9a-f]{8}"
 
 _TRACE = "trace.jsonl"
@@ -51,7 +67,35 @@ def of_run(run: Path, keep: Collection[str] = ()) -> list[Path]:
         paths += _of_nodes(run, entries)
         if shrink.SHRUNK in entries and entries[shrink.SHRUNK].is_dir(follow_symlinks=False):
             paths += with_directory(run / shrink.SHRUNK, of_run(run / shrink.SHRUNK))
-    return paths + _regular_files(entries, (name for name in _RUN_FILES if name not in keep))
+    return paths + _regular_files(entries, (name for name in _run_files(run, entries) if name not in keep))
+
+
+def _run_files(run: Path, present: Collection[str]) -> list[str]:
+    """Return the names of the files that splitbrain may have written for this kind of run with this outcome."""
+    names = [store.PAGE, "report.png", "report.svg", store.INTERRUPTED]
+    if store.DEFINITION in present:  # written before the following files, and deleted after them
+        names.append(store.HISTORY)
+        if read_test(run).environment != "sim":
+            names.append(store.NODE_FILES)
+        if _is_shrunk(run):
+            names += [_TIMELINE, shrink.SUMMARY]
+        if _may_have_artefact(run, present):
+            names.append(store.ARTEFACT)
+        names += [store.REPORT, store.RESULTS]
+    names.append(store.DEFINITION)
+    return [*names, *_JOB_FILES] if re.fullmatch(_JOB_DIRECTORY, run.name) else names
+
+
+def _is_shrunk(run: Path) -> bool:
+    """Return whether it is where a campaign or `splitbrain shrink` keeps a shrunk run."""
+    return run.name == shrink.SHRUNK or run.parent.name.endswith(f"-{shrink.SHRUNK}")
+
+
+def _may_have_artefact(run: Path, present: Collection[str]) -> bool:
+    if not any(name.startswith(store.ARTEFACT) for name in present):
+        return False
+    results = read_results(run)
+    return results is not None and results.verdict is Verdict.INVALID
 
 
 def of_campaign(campaign: Path) -> list[Path]:
@@ -99,7 +143,7 @@ def delete_campaign(campaign: Path) -> None:
 
 def _is_run(directory: Path) -> bool:
     """Return whether it is a run, the draft of one, or a copy of one that replaced a link."""
-    if not re.fullmatch(rf"\.?{JOB}|latest(\.\d+)?", directory.name):
+    if not re.fullmatch(_JOB_DIRECTORY, directory.name):
         return False
     names = set(os.listdir(directory))  # empty if a process was killed while it created or deleted the run
     return not names or not names.isdisjoint(("job.json", f"job.json{store.TEMPORARY}", "row.json", store.DEFINITION))
@@ -111,9 +155,23 @@ def _entries(directory: Path) -> dict[str, os.DirEntry[str]]:
 
 
 def _regular_files(entries: dict[str, os.DirEntry[str]], names: Iterable[str]) -> list[Path]:
-    """Return the regular files with these names, and the temporary files that a killed process left of them."""
-    present = (entries.get(name + suffix) for name in names for suffix in (store.TEMPORARY, ""))
-    return [Path(entry.path) for entry in present if entry is not None and entry.is_file(follow_symlinks=False)]
+    """Return our regular files with these names, and the temporary files that a killed process left of them."""
+    paths = []
+    for name in names:
+        mark = _MARKS.get(name) or _MARKS.get(os.path.splitext(name)[1])
+        for suffix in ("",) if name in _WRITTEN_IN_PLACE else (store.TEMPORARY, ""):
+            entry = entries.get(name + suffix)
+            if entry and entry.is_file(follow_symlinks=False) and (mark is None or _has_mark(entry.path, mark)):
+                paths.append(Path(entry.path))
+    return paths
+
+
+def _has_mark(path: str, mark: bytes) -> bool:
+    """Return whether the file begins like that. A temporary file may also be empty."""
+    with suppress(OSError), open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        head = file.read(_MARK_BYTES)
+        return bool(re.match(mark, head)) or (not head and path.endswith(store.TEMPORARY))
+    return False
 
 
 def _of_nodes(run: Path, names: Collection[str]) -> list[Path]:

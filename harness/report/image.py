@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import UsageError, missing_package
 from splitbrain.harness.report.page.data import PageData
+from splitbrain.harness.store import IMAGE_CREATOR
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -44,7 +45,8 @@ def save_image(data: PageData, title: str, path: Path) -> None:
         _shade(axes, data)
         axes.set_xlim(data.begin_ms, data.end_ms)
     rate_axes.set_xlabel("ms since the start of the run" if data.unit == "ms" else "events")
-    figure.savefig(path, dpi=110)
+    field = {".png": "Software", ".svg": "Creator"}.get(path.suffix)
+    figure.savefig(path, dpi=110, metadata={field: IMAGE_CREATOR} if field else None)
 
 
 def _drawable(text: str, max_length: int) -> str:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import tarfile
 import time
 from contextlib import nullcontext
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
-from night import SHORT, summary, the_campaign
+from night import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 from splitbrain.harness.campaign import own_files, retention
 from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.directory import CampaignDirectory
@@ -134,7 +136,11 @@ def regular_files(path):
 
 IN_A_RUN = ("notes.json", "results.json.bak", "n1/my.log", "n1/node.log", "n1/data/boot", "n9/trace.jsonl")
 IN_A_RUN += ("copy/history.jsonl", "shrunk/notes.txt")
+OPTIONAL = ("timeline.txt", "shrink.json", "artefact.json", "node-files.json", "interrupted", "history.jsonl.new")
+OPTIONAL += ("report.html", "report.png", "report.svg", "shrunk/timeline.txt", "shrunk/report.txt")
+IN_A_RUN += OPTIONAL
 IN_A_CAMPAIGN = ("analysis.md", "failure-best.png", "notes/report.md", *(f"000-1/{name}" for name in IN_A_RUN))
+IN_A_CAMPAIGN += ("failure-1.png", "junit.xml", "gate.json", "gate.md")
 
 
 @pytest.mark.parametrize("budget", [("--disk-mb", 0.001), ("--days", 2, "--disk-mb", 0.001)], ids=["size", "age"])
@@ -149,6 +155,54 @@ def test_files_of_a_user_stay_where_they_are(night, store, splitbrain, budget):
     assert all(path.exists() for path in in_newest)
     assert not (newest / "000-1/n1/trace.jsonl").exists()
     assert not (newest / "000-1/n2").exists()
+
+
+def test_a_single_run_has_no_files_of_a_campaign(splitbrain, store):
+    splitbrain("run", "--env", "sim", "--nodes", 3, "--nemesis", "none", "--time-limit", 1, "--rate", 50, "--seed", 1)
+    mine = add_files((store / "latest").resolve(), "output.txt", "check.state", "row.json", *OPTIONAL)
+    assert len(pruned(store, disk_mb=0.001).removed) == 1
+    assert regular_files(store) == set(mine)
+
+
+def test_a_file_that_a_user_adds_after_ours_was_pruned_stays(night, store):
+    old, _ = night(3, failed=True), night(1)
+    while (old / "000-1/test.json").exists():
+        squeeze(store)
+    mine = add_files(old / "000-1", "report.txt", "history.jsonl")
+    assert pruned(store, days=2).removed == [old.name]
+    assert all(path.exists() for path in mine)
+
+
+def test_all_optional_files_that_splitbrain_wrote_go(splitbrain, campaign_of, store):
+    campaign = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}", "--shrink-budget", "0")
+    (run,) = campaign.glob("000-*")
+    splitbrain("gate", campaign, "--report", "junit,json,markdown,images")
+    for option in ("--png", "--svg"):
+        splitbrain("report", run, option)
+    written = {"junit.xml", "gate.json", "gate.md", "failure-1.png", "report.png", "report.svg", "artefact.json"}
+    assert written <= {path.name for path in regular_files(campaign)}
+    single = shutil.copytree(run, store / "register-sim-shrunk" / stamp(), ignore=shutil.ignore_patterns(*OF_A_JOB))
+    for shrunk in (single, shutil.copytree(single, run / "shrunk")):
+        add_files(shrunk, "shrink.json", "timeline.txt")
+    own_files.delete_campaign(campaign)
+    own_files.delete(own_files.of_run(single))
+    assert (campaign.exists(), files(single)) == (False, [])
+
+
+OF_A_JOB = ("job.json", "row.json", "output.txt", "check.state")
+
+
+@pytest.mark.parametrize(
+    "archive", sorted((Path(__file__).parents[1] / "compatibility/stored").glob("*.tar.xz")), ids=lambda path: path.name
+)
+def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
+    with tarfile.open(archive) as stored:
+        stored.extractall(tmp_path, filter="data")
+    campaigns = [path.parent for path in tmp_path.glob("*/store/*/campaign.json")]
+    assert campaigns
+    for campaign in campaigns:
+        own_files.delete_campaign(campaign)
+    assert [path for campaign in campaigns for path in files(campaign)] == []
 
 
 def test_what_stays_of_a_campaign_is_no_campaign_and_goes_with_the_last_file_of_the_user(night, store, splitbrain):

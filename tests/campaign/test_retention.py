@@ -23,6 +23,7 @@ def ended(tmp_path):
         (run / "history.jsonl").write_bytes(b"x" * kilobytes * KILOBYTE)
         (run / "n1").mkdir()
         (run / "n1" / "node.log").write_text("log")
+        (run / "test.json").write_text("{}")
         (run / "results.json").write_text("{}")
         return row
 
