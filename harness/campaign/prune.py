@@ -19,9 +19,11 @@ from __future__ import annotations
 import math
 import os
 import re
+import sqlite3
 import stat
+import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -143,6 +145,8 @@ class _Pruner:
         self._gone: set[str] = set()
         self._rows: dict[Path, list[Row]] = {}
         self._is_settled = True
+        self._catalogue_file = str(store / catalogue.FILE)
+        self._catalogue_status: os.stat_result | None = None
         if dry_run:
             self._gone.update(map(str, abandoned_drafts(store)))
         else:
@@ -243,13 +247,15 @@ class _Pruner:
         for row in rows:
             if files := [path for path in surplus(self._store / row.run, keeps) if str(path) not in self._gone]:
                 freed = self.size_of(files)
-                self._rows.setdefault(one.path, []).append(row if self._dry_run else reduce(self._store, row, keeps))
+                self._rows.setdefault(one.path, []).append(
+                    msgspec.structs.replace(row, keeps=keeps) if self._dry_run else reduce(self._store, row, keeps)
+                )
                 self._gone.update(map(str, files))
                 self._count(freed)
 
     def _count(self, freed_bytes: int) -> None:
         self.size_bytes -= freed_bytes
-        self._is_settled = self._dry_run
+        self._is_settled = False
 
     def settle(self) -> None:
         """Bring the links and the catalogue up to date, and measure the store again."""
@@ -257,23 +263,50 @@ class _Pruner:
             return
         self._is_settled = True
         for folder in {self._store, *(path.parent for path in self.removed)}:
-            with suppress(OSError):  # the folder has other runs
-                for link in (folder / name for name in LINKS):
-                    if link.is_symlink() and not link.exists():
-                        link.unlink()
-                if folder != self._store:
-                    folder.rmdir()
+            with suppress(OSError):
+                self._tidy(folder)
         if (self._store / catalogue.FILE).exists():
-            with catalogue.opened(self._store, say=self._say) as known:
-                known.add(row for rows in self._rows.values() for row in rows)
-                known.refresh()
-                known.compact()
+            rows = [row for rows in self._rows.values() for row in rows]
+            if self._dry_run:
+                self._update_copy_of_catalogue(rows)
+            else:
+                with catalogue.opened(self._store, say=self._say) as known:
+                    known.add(rows)
+                    known.refresh()
+                    known.compact()
         self._measure()
+
+    def _tidy(self, folder: Path) -> None:
+        """Remove the links to removed runs, and a folder of single runs that has nothing else."""
+        paths = [link for name in LINKS if (link := folder / name).is_symlink() and not self._exists(link)]
+        if folder != self._store and all(path in paths or str(path) in self._gone for path in folder.iterdir()):
+            paths.append(folder)
+        if self._dry_run:
+            self._gone.update(map(str, paths))
+        else:
+            own_files.delete(paths)
+
+    def _update_copy_of_catalogue(self, rows: Sequence[Row]) -> None:
+        """Find out how large the catalogue would be. That cannot be computed from the number of its rows."""
+        with suppress(OSError, sqlite3.DatabaseError, UsageError), tempfile.TemporaryDirectory() as directory:
+            file = Path(directory, catalogue.FILE)
+            catalogue.copy(self._store, file, for_lists=False)
+            with closing(catalogue.Catalogue(self._store, lambda notice: None, file)) as known:
+                known.add(rows)
+                known.refresh()
+                removed = [str(path.relative_to(self._store)) for path in self.removed]
+                known.remove([*removed, *(run for campaign in removed for run in known.runs_in(campaign))])
+                known.compact()
+            self._catalogue_status = file.stat()
+
+    def _exists(self, path: Path) -> bool:
+        """Return whether it exists, and in a dry run would still exist. Follows links."""
+        return path.exists() and str(path) not in self._gone and os.path.realpath(path) not in self._gone
 
     def _measure(self) -> None:
         self.size_bytes = self._size(str(self._store))
-        runs = sum(path.is_dir() for path in self._store.glob("*/*"))
-        self._row_bytes = self._size(str(self._store / catalogue.FILE)) // max(runs, 1)
+        runs = sum(path.is_dir() and self._exists(path) for path in self._store.glob("*/*"))
+        self._row_bytes = self._size(self._catalogue_file) // max(runs, 1)
 
     def size_of(self, paths: Iterable[Path]) -> int:
         """Return the bytes that deleting exactly these paths frees."""
@@ -285,7 +318,7 @@ class _Pruner:
         while paths:
             if (path := paths.pop()) not in self._gone and path not in excluded:
                 with suppress(OSError):  # a run that is under way has just removed it
-                    status = os.lstat(path)
+                    status = (self._catalogue_status if path == self._catalogue_file else None) or os.lstat(path)
                     total += _bytes_on_disk(status)
                     if stat.S_ISDIR(status.st_mode):
                         paths += [f"{path}/{name}" for name in os.listdir(path)]

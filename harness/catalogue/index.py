@@ -267,13 +267,13 @@ class Catalogue:
                 stable = time.time_ns() - modified_ns > _STABLE_NS
                 self._mark(folder, modified_ns if stable else 0)
         for folder in set(seen) - set(there):
-            self._remove(self._known(folder))
+            self.remove(self.runs_in(folder))
             with self._connection:
                 self._connection.execute("DELETE FROM folders WHERE folder = ?", [folder])
         unfinished = self.rows(Filter(verdict=[Outcome.INCOMPLETE]))
         current = [(row, row_of_directory(self.store, self.store / row.run)) for row in unfinished]
         self.add(now for before, now in current if now is not None and now != before)
-        self._remove([before.run for before, now in current if now is None])
+        self.remove([before.run for before, now in current if now is None])
 
     def compact(self) -> None:
         """Give the room of deleted rows back to the disk, unless that is full or another process is writing."""
@@ -282,7 +282,7 @@ class Catalogue:
 
     def _read(self, folder: str, read: int, progress: Callable[[int], None]) -> int:
         """Add a folder's new runs, remove deleted ones, and return the number of runs read so far."""
-        known = self._known(folder)
+        known = self.runs_in(folder)
         with os.scandir(self.store / folder) as entries:
             there = {f"{folder}/{entry.name}" for entry in entries if _may_be_run(entry)}
         batch: list[Row] = []
@@ -295,10 +295,10 @@ class Catalogue:
                 batch = []
                 progress(read)
         self.add(batch)
-        self._remove(known - there)
+        self.remove(known - there)
         return read
 
-    def _known(self, folder: str) -> set[str]:
+    def runs_in(self, folder: str) -> set[str]:
         query = "SELECT run FROM runs WHERE run >= ? AND run < ?"  # in ASCII 0 follows the slash
         return {run for (run,) in self._connection.execute(query, [f"{folder}/", f"{folder}0"])}
 
@@ -306,7 +306,7 @@ class Catalogue:
         with self._connection:
             self._connection.execute("INSERT OR REPLACE INTO folders VALUES (?, ?)", [folder, modified_ns])
 
-    def _remove(self, runs: Iterable[str]) -> None:
+    def remove(self, runs: Iterable[str]) -> None:
         deleted = [(run,) for run in runs]
         with self._connection as connection:
             connection.executemany("DELETE FROM runs WHERE run = ?", deleted)
@@ -333,8 +333,8 @@ def opened(store: Path, rebuild: bool = False, say: Callable[[str], None] = lamb
         yield known
 
 
-def copy(store: Path, target: Path) -> None:
-    """Copy the catalogue of a store to a new file with indexes for lists, without changing the store.
+def copy(store: Path, target: Path, for_lists: bool = True) -> None:
+    """Copy the catalogue of a store to a new file, without changing the store. `for_lists` adds their indexes.
 
     Raises `sqlite3.DatabaseError`.
 
@@ -350,7 +350,8 @@ def copy(store: Path, target: Path) -> None:
             closing(sqlite3.connect(target)) as new,
         ):
             known.backup(new)
-            new.executescript(_FOR_LISTS)
+            if for_lists:
+                new.executescript(_FOR_LISTS)
 
 
 def _files(path: Path) -> list[Path]:

@@ -95,6 +95,26 @@ def test_a_dry_run_says_the_same_and_changes_nothing(night, store):
     assert pruned(store, disk_mb=disk_mb) == expected
 
 
+def test_a_dry_run_says_the_same_at_every_borderline(night, store, splitbrain, tmp_path):
+    """Removing runs also shrinks the catalogue, and removes links and folders."""
+    splitbrain("run", "--env", "sim", "--nodes", 3, "--nemesis", "none", "--time-limit", 1, "--rate", 50, "--seed", 1)
+    night(4, failed=True), night(3), night(2), night(1)
+    splitbrain("runs")
+
+    def dry_and_real(size):
+        copy = shutil.copytree(store, tmp_path / f"copy-{size}", symlinks=True)
+        before = files(copy)
+        expected = pruned(copy, dry_run=True, disk_mb=size / 1e6)
+        assert files(copy) == before
+        assert pruned(copy, disk_mb=size / 1e6) == expected
+        return expected
+
+    size = pruned(store).bytes_after
+    while (result := dry_and_real(size - 1)).within_budget:
+        size = result.bytes_after
+    assert len(result.removed) >= 3
+
+
 def test_a_running_campaign_stays_and_does_not_become_the_newest_of_its_plan(night, store):
     running, _, _ = night(5, plan="week"), night(4, failed=True, plan="week"), night(1)
     with CampaignDirectory(store, running).locked():
