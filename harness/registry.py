@@ -101,25 +101,39 @@ class OpenRegistry(Registry[type[T]]):
         file = getattr(sys.modules[found.__module__], "__file__", None)
         return f"{crc32(Path(file).read_bytes()):08x}" if file else ""
 
+    def spellings(self, name: str) -> tuple[str, ...]:
+        """Return the names of that class in the same file or module: `kv.py:Kv`, and `kv.py` if it has no other."""
+        if not self.is_own_code(name):
+            return (name,)
+        found, place = self.find(name), name.partition(":")[0]
+        module = _module(place)
+        names = [f"{place}:{attribute}" for attribute, value in vars(module).items() if value is found]
+        is_only = self.is_own_code(place) and list(self._classes(module).values()) == [found]
+        return (*names, place) if is_only else tuple(names)
+
     def _extends_base(self, value: object) -> bool:
         return isinstance(value, type) and issubclass(value, cast(type, _imported(self._base)))
 
     def _load(self, name: str) -> object:
         if self.is_own_code(name):
             place, _, attribute = name.partition(":")
-            module = _run_file(Path(place)) if place.endswith(".py") else _import(place)
+            module = _module(place)
             return getattr(module, attribute) if attribute else self._only_class(name, module)
         if name in (installed := self.installed):
             return installed[name].load()
         raise self._unknown(name)
 
-    def _only_class(self, name: str, module: ModuleType) -> object:
-        """Return the one class that the module defines."""
-        classes = {
+    def _classes(self, module: ModuleType) -> dict[str, object]:
+        """Return the classes that the module defines, by name."""
+        return {
             attribute: value
             for attribute, value in vars(module).items()
             if self._extends_base(value) and value.__module__ == module.__name__
         }
+
+    def _only_class(self, name: str, module: ModuleType) -> object:
+        """Return the one class that the module defines."""
+        classes = self._classes(module)
         if len(classes) != 1:
             names = ", ".join(classes) or "none"
             raise self._error(name, f"must define one {self._option}, or be followed by :Class; it has {names}")
@@ -137,6 +151,10 @@ def _imported(place: str) -> object:
     """Return what `module:attribute` names."""
     module, _, attribute = place.partition(":")
     return getattr(import_module(module), attribute)
+
+
+def _module(place: str) -> ModuleType:
+    return _run_file(Path(place)) if place.endswith(".py") else _import(place)
 
 
 def _import(name: str) -> ModuleType:

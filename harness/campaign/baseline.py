@@ -11,6 +11,7 @@ import msgspec
 from splitbrain.harness import untrusted
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import Row
+from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Signature
@@ -19,6 +20,7 @@ from splitbrain.harness.untrusted import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 
 SCHEMA = 1
+_RAFT = "raft"
 
 
 class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -35,8 +37,24 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def normalized(self) -> Scope:
         """Return the scope as it is compared: the order of settings and the spelling of a path do not matter."""
-        tuning = self.tuning and ",".join(sorted(self.tuning.split(",")))
+        tuning = ",".join(sorted(self._settings())) or None
         return Scope(_relative(self.system), self.workload and _relative(self.workload), tuning, self.mutant)
+
+    def includes(self, cell: Cell, spellings: Spellings) -> bool:
+        """Return whether these options would have selected what a run of that cell tested."""
+        ours, tested = self.normalized(), Scope.of(cell)
+        return (
+            ours.system in (tested.system, *map(_relative, spellings.systems))
+            and ours.workload in (tested.workload, *(name and _relative(name) for name in spellings.workloads))
+            and (ours._settings() ^ tested._settings()) <= set(spellings.default_tuning)
+            and ours.mutant == tested.mutant
+        )
+
+    def _settings(self) -> set[str]:
+        """Return the settings in force: of several values, the last. The built-in Raft takes `_` for `-`."""
+        tuning = self.tuning or ""
+        parts = (tuning.replace("_", "-") if self.system == _RAFT else tuning).split(",")
+        return set({part.partition("=")[0]: part for part in parts if part}.values())
 
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
@@ -63,8 +81,8 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
     def is_legacy(self) -> bool:
         return self.legacy or self.scope is None
 
-    def applies_to(self, cell: Cell) -> bool:
-        return self.scope is None or self.scope.normalized() == Scope.of(cell)
+    def applies_to(self, row: Row) -> bool:
+        return self.scope is None or self.scope.includes(row.cell, row.spellings)
 
     def __str__(self) -> str:
         return f"{self.signature} in {self.scope}" if self.scope else str(self.signature)
@@ -94,7 +112,7 @@ class Baseline(msgspec.Struct, frozen=True):
             entry
             for entry in self.failures
             if (entry.signature == signature or (entry.is_legacy and entry.signature in covering))
-            and entry.applies_to(row.cell)
+            and entry.applies_to(row)
         ]
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:
@@ -107,8 +125,8 @@ class Baseline(msgspec.Struct, frozen=True):
     def unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
         """Return the entries that no run had, except those whose scope was not tested."""
         used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
-        cells = {row.cell for row in rows}
-        tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, cells))]
+        distinct = {(row.cell, row.spellings): row for row in rows}.values()
+        tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))]
         return sorted(set(tested) - used, key=_sort_key)
 
 

@@ -20,6 +20,7 @@ from splitbrain.checkers.stats import FaultPeriod, Statistics, statistics
 from splitbrain.harness import untrusted
 from splitbrain.harness.catalogue.first_version import OLD, TODAY, renamed_text
 from splitbrain.harness.catalogue.row import Outcome
+from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.environments.base import Node, Origin, Pair
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis import FAULTS
@@ -79,6 +80,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     command: Command = ""
     origin: Origin | None = None
     began_ns: Integer | None = None
+    spellings: Spellings = Spellings()
 
     @property
     def contradiction(self) -> str | None:

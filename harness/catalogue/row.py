@@ -10,6 +10,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.stats import Statistics
 from splitbrain.harness.catalogue.cells import Cell
+from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.untrusted import Command, Count, Integer, Moment, RunPath, Seconds, Word
 
@@ -91,6 +92,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     majority_leader_cuts: Count = 0
     statistics: Statistics | None = None
     keeps: str = "all"
+    spellings: Spellings = Spellings()
 
     @property
     def failures(self) -> Sequence[Signature | None]:

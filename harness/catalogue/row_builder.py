@@ -227,13 +227,14 @@ def _row_of_facts(store: Path, run: Path, assignment: Assignment, facts: Facts, 
 
 
 def _signatures(results: SavedResults) -> dict[str, Any]:
-    """Return the fields of a row that say what failed."""
+    """Return the fields of a row that a baseline is compared with."""
     signatures = results.signatures
     return {
         "signature": signatures[0] if signatures else None,
         "signatures": signatures,
         "legacy_signatures": results.legacy_signatures,
         "is_fully_checked": results.is_fully_checked,
+        "spellings": results.spellings,
     }
 
 

@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.raft.invariants import check_invariants
 from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
 from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
@@ -98,6 +99,7 @@ class Results(msgspec.Struct, frozen=True):
     tested: str = ""
     errors: Sequence[ErrorShare] = ()
     began_ns: int | None = None
+    spellings: Spellings = Spellings()
 
     @property
     def failed_checks(self) -> dict[str, Check]:

@@ -12,7 +12,10 @@ from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign.compare import compare
 from splitbrain.harness.campaign.gate import decide
 from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.signature import Signature
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.testing.definition import define_case
 
 LOST = Signature("linearizable", "lost write")
 LEGACY = Signature("linearizable", "no order explains it", "read after write")
@@ -50,6 +53,56 @@ def test_a_failure_is_accepted_only_in_its_scope(failed, accept, change):
 def test_other_axes_and_spellings_do_not_matter(failed, accept):
     known = accept(failed(STALE, system=str(Path.cwd() / "kv.py"), tuning="a=1,b=2"))
     assert decide([failed(STALE, system="./kv.py", tuning="b=2,a=1", nodes=5)], Gate(), known).passed
+
+
+DB = """
+from splitbrain import System
+
+class Db(System):
+    workloads = ("register", "set")
+    settings = {"sync": ("yes", "no"), "reads": ("leader", "any")}
+"""
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_same"),
+    [
+        ({"system": "db.py"}, {"system": "./db.py:Db"}, True),
+        ({"system": "two.py:Db"}, {"system": "two.py:Other"}, False),
+        ({"system": "db.py"}, {"system": "two.py:Db"}, False),
+        ({"system": "db.py"}, {"system": "db.py", "workload": "register"}, True),
+        ({"system": "db.py"}, {"system": "db.py", "workload": "set"}, False),
+        ({"system": "db.py"}, {"system": "db.py", "tuning": "sync=yes"}, True),
+        ({"system": "db.py"}, {"system": "db.py", "tuning": "sync=no"}, False),
+        ({"system": "db.py", "tuning": "sync=yes"}, {"system": "db.py", "tuning": "sync=no"}, False),
+        ({"system": "db.py", "tuning": "sync=no"}, {"system": "db.py", "tuning": "reads=leader,sync=no"}, True),
+        ({"system": "db.py", "tuning": "sync=yes,sync=no"}, {"system": "db.py", "tuning": "sync=no,sync=yes"}, False),
+        ({}, {"tuning": "reads=quorum"}, True),
+        ({}, {"tuning": "random"}, False),
+        ({}, {"tuning": "snapshot-entries=100000"}, False),  # the default only of real nodes
+        ({"tuning": "snapshot_entries=5"}, {"tuning": "snapshot-entries=5"}, True),
+    ],
+)
+def test_options_match_if_they_select_the_same(failed, accept, tmp_path, monkeypatch, one, other, is_same):
+    monkeypatch.chdir(tmp_path)
+    Path("db.py").write_text(DB)
+    Path("two.py").write_text(f"{DB}\nclass Other(Db): ...")
+
+    def run(options):
+        system = options.get("system", "raft")
+        workload = options.get("workload") or SYSTEMS.find(system).workloads[0]
+        test = msgspec.structs.replace(define_case(seed=1, env="sim"), system=system, workload=workload)
+        return msgspec.structs.replace(failed(STALE, **options), spellings=test.spellings())
+
+    for accepted, later in ((run(one), run(other)), (run(other), run(one))):
+        assert decide([later], Gate(), accept(accepted)).passed == is_same
+
+
+def test_a_default_that_has_changed_is_another_tuning(failed, accept):
+    def run(default, **options):
+        return msgspec.structs.replace(failed(STALE, **options), spellings=Spellings(default_tuning=(default,)))
+
+    assert not decide([run("sync=no")], Gate(), accept(run("sync=yes", tuning="sync=yes"))).passed
 
 
 def test_a_known_failure_does_not_hide_a_new_one_in_the_same_run(failed, accept):
@@ -125,6 +178,8 @@ def test_an_accepted_stale_read_does_not_excuse_data_loss(splitbrain, monkeypatc
 
     assert gate("stale", 1, "--write-baseline", "known.json")[:2] == (1, ["stale read"])
     assert gate("stale", 2, "--baseline", "known.json")[:2] == (0, [])
+    spelled = ("--workload", "faulty.py:Faulty", "--tuning", "reads=quorum")
+    assert gate("stale", 3, "--baseline", "known.json", *spelled)[:2] == (0, [])
     assert gate("stale,lose", 2, "--baseline", "known.json")[:2] == (1, ["lost write"])
 
     old = {"baseline": 1, "every_check": True, "failures": [{"signature": msgspec.to_builtins(LEGACY)}]}

@@ -24,6 +24,9 @@ restarted node need not repeat the whole run."""
 SEGMENT_SIZES: Final = (500, Tuning().segment_bytes)
 """Each simulated member draws one. Small segments end in every run, and only a large one has much to be damaged."""
 
+DIFFERENT_IF_SIMULATED: Final = frozenset(name.replace("_", "-") for name in (*SIMULATED, "segment_bytes"))
+"""The settings for which `--tuning` with the default of real nodes changes a simulated run."""
+
 _DRAWN: Final[Mapping[str, tuple[int, ...]]] = {
     "snapshot_entries": (5, 20, 100),
     "segment_bytes": (100, 2_000, 50_000),
