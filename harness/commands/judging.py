@@ -6,6 +6,7 @@ Not responsible for what passes (`harness.campaign.gate`).
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -102,7 +103,8 @@ class Judge:
         """Remove earlier reports of the kinds that it is to write. If it never decides, they would pass for its own."""
         if (to := self._options.to) is not None:
             for kind in self._reports:
-                for path in to.glob(REPORTS[kind].replace("-1.", "-[0-9]*.")):
+                pattern = re.escape(REPORTS[kind]).replace("1", r"\d+")
+                for path in (path for path in to.glob("*") if re.fullmatch(pattern, path.name)):
                     self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> Judgement:

@@ -56,7 +56,7 @@ def test_a_campaign_that_cannot_start_leaves_nothing(splitbrain, tmp_path, monke
 
 @pytest.mark.parametrize("words", [("campaign", "missing.toml", "--gate"), ("gate", "night")])
 def test_the_report_of_last_night_does_not_pass_for_that_of_a_night_without_a_decision(splitbrain, tmp_path, words):
-    for name in ("gate.json", "failure-2.png", "notes.txt"):
+    for name in ("gate.json", "failure-2.png", "failure-2-notes.png", "notes.txt"):
         (tmp_path / name).touch()
     assert splitbrain(*words, "--report", "json,images", "--to", tmp_path)[0] == 254
-    assert [path.name for path in tmp_path.iterdir()] == ["notes.txt"]
+    assert {path.name for path in tmp_path.iterdir()} == {"failure-2-notes.png", "notes.txt"}
