@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import tarfile
 import time
 from contextlib import nullcontext
 from datetime import UTC, datetime
@@ -216,8 +215,7 @@ OF_A_JOB = ("job.json", "row.json", "output.txt", "check.state")
     "archive", sorted((Path(__file__).parents[1] / "compatibility/stored").glob("*.tar.xz")), ids=lambda path: path.name
 )
 def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
-    with tarfile.open(archive) as stored:
-        stored.extractall(tmp_path, filter="data")
+    shutil.unpack_archive(archive, tmp_path)
     campaigns = [path.parent for path in tmp_path.glob("*/store/*/campaign.json")]
     assert campaigns
     for campaign in campaigns:
