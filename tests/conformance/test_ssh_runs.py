@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
@@ -137,8 +138,8 @@ def test_a_silent_machine_ends_the_run_in_time(machines: Machines, store: Path) 
 @pytest.mark.usefixtures("untouched")
 def test_nodes_survive_lost_connections_and_the_run_continues(machines: Machines, store: Path) -> None:
     with running(machines, store) as harness:
-        for machine in machines.values():
-            cut_sessions(machine)
+        with ThreadPoolExecutor() as pool:  # the harness's requests time out if it is stopped for too long
+            list(pool.map(cut_sessions, machines.values()))
         output, notices = finished(harness)
     assert harness.returncode in (0, 2), output + notices
     assert_correct_under_faults(output)
