@@ -311,9 +311,14 @@ class _BankAnomalies(_ValueAnomalies):
         return self._name(violation.blocked)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
-        if self._name(violation.blocked) is None:  # a negative balance
-            return remainder._replace(model=models.bank(remainder.model.initial, overdrafts=True))
+        if self._is_overdrawn(violation.blocked):
+            return remainder._replace(ops=_forget_outcomes(remainder.ops, self._is_overdrawn))
         return super().remove(violation, remainder)
+
+    def _is_overdrawn(self, op: Operation) -> bool:
+        """Return whether a read has the right total, but a negative balance."""
+        has_right_total = op.f == "read" and op.status == "ok" and self._name(op) is None
+        return has_right_total and isinstance(total_of(op.result, overdrafts=False), str)
 
 
 class _SetAnomalies(KeyAnomalies):

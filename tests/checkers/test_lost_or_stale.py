@@ -116,9 +116,9 @@ def test_a_bank_that_loses_money_differs_from_one_that_shows_half_a_transfer(bal
 
 
 def test_a_negative_balance_does_not_hide_a_loss():
-    ops = reads_of_a_bank(9, 9, 8, 8)
-    ops[1] = replace(ops[1], result={"a": 11, "b": -1})
-    assert find_rules(ops, models.bank(10)) == {"no order explains it", "lost write"}
+    ops = reads_of_a_bank(9.5, 9.5, 8, 8)
+    ops[1] = replace(ops[1], result={"a": 11.5, "b": -1})
+    assert find_rules(ops, models.bank(10.5)) == {"no order explains it", "lost write"}
 
 
 def test_a_register_that_ignores_more_writes_than_are_compared_loses_them():
