@@ -102,11 +102,11 @@ def _mask_values(message: str, values: Collection[str]) -> str:
     """
     head = message[: _MAX_MESSAGE_LENGTH + _PREFIX_LENGTH]
     candidates = (value for value in map(str.strip, values) if value[:_PREFIX_LENGTH] in head and value in message)
-    found = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
-    if not found:
+    present = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
+    if not present:
         return message
     # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
-    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, found))})(?![^\W_])", "0", message)
+    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, present))})(?![^\W_])", "0", message)
 
 
 def without_details(words: str) -> str:

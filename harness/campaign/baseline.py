@@ -51,7 +51,7 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )
 
     def _settings(self) -> set[str]:
-        """Return the settings in force: of several values, the last. The built-in Raft takes `_` for `-`."""
+        """Return the settings, each with the last value given. The built-in Raft takes `_` for `-`."""
         tuning = self.tuning or ""
         parts = (tuning.replace("_", "-") if self.system == _RAFT else tuning).split(",")
         return set({part.partition("=")[0]: part for part in parts if part}.values())

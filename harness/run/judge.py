@@ -29,8 +29,8 @@ from splitbrain.harness.run.violation import (
     Standstill,
     broken_invariants,
     crashed,
+    recovery_failures,
     stalled,
-    unrecovered,
     unserved,
     unserved_meanwhile,
 )
@@ -211,7 +211,7 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     last = "fault was healed" if test.nemesis else "operation"
     if findings.unrecovered is not None:
-        return _standstill(*unrecovered(findings.unrecovered, findings.unserved, limit_s, last))
+        return _standstill(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last))
     if findings.unserved:
         return _standstill(unserved(findings.unserved, limit_s, last))
     workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
@@ -233,8 +233,8 @@ def _with_lease_caveat(check: Check) -> Check:
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _standstill(*found: Standstill) -> Check:
-    return failed_check([Failure(one.sentence, "", one) for one in found])
+def _standstill(*failures: Standstill) -> Check:
+    return failed_check([Failure(failure.sentence, "", failure) for failure in failures])
 
 
 def _stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:

@@ -87,14 +87,14 @@ def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> S
     )
 
 
-def unrecovered(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> list[Standstill]:
+def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> list[Standstill]:
     """Return `unhealthy` once for each way in which nodes ended, or as it is if none did.
 
     The rule then leaves out what else is wrong with the cluster, since that depends on which and how many nodes ended.
     """
-    found = unhealthy(problem, keys, limit_s, last)
+    failure = unhealthy(problem, keys, limit_s, last)
     rules = {_exit_rule(ending) for ending in Problem.joined([problem]).endings}
-    return [msgspec.structs.replace(found, rule=rule) for rule in sorted(rules)] or [found]
+    return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 
 def _exit_rule(ending: Ending) -> str:
@@ -104,8 +104,8 @@ def _exit_rule(ending: Ending) -> str:
 
 def _exception(ending: Ending) -> str:
     """Return the class of the exception that a node's last log line names, after a space; empty if it names none."""
-    found = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
-    return f" {found[0]}" if found else ""
+    match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
+    return f" {match[0]}" if match else ""
 
 
 def unserved(keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
