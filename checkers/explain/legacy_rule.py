@@ -14,8 +14,8 @@ from splitbrain.checkers.history.values import plain
 from splitbrain.checkers.history.wording import has_result
 from splitbrain.checkers.result import Violation
 
-LONGEST_TEXT = 60
-MOST_ITEMS = 8
+MAX_TEXT_LENGTH = 60
+MAX_ITEMS = 8
 UNEXPLAINED = "no order explains it"
 
 
@@ -30,15 +30,15 @@ def legacy_rule(violation: Violation) -> BrokenRule:
     """Return the rule that the operations of the violation break together, and their shape."""
     window, blocked = violation.rows, violation.blocked
     kind, version = _kind(blocked), _version(blocked)
-    others = [one for one in window if one.call_rank != blocked.call_rank]
-    versions = [_version(one) for one in others]
+    others = [op for op in window if op.call_rank != blocked.call_rank]
+    versions = [_version(op) for op in others]
     if version is not None:
-        alike = (one for one, its in zip(others, versions, strict=True) if its == version)
-        if any(_value(one) != _value(blocked) for one in alike):
+        alike = (op for op, its in zip(others, versions, strict=True) if its == version)
+        if any(_value(op) != _value(blocked) for op in alike):
             return BrokenRule("two values under one version", kind)
         if len(others) == 1 and versions[0] is not None:
             return BrokenRule(f"a version goes {'back' if version < versions[0] else 'ahead'}", kind)
-    kinds = sorted({_kind(one) for one in others})
+    kinds = sorted({_kind(op) for op in others})
     return BrokenRule(UNEXPLAINED, f"{kind} after {', '.join(kinds)}".strip())
 
 
@@ -70,9 +70,9 @@ def _value(operation: Operation) -> str:
 
 def _text(value: object) -> str:
     if isinstance(value, list):
-        more = [f"... {len(value) - MOST_ITEMS} more"] if len(value) > MOST_ITEMS else []
-        return f"[{', '.join([*map(_text, value[:MOST_ITEMS]), *more])}]"
-    if isinstance(value, str) and len(value) > LONGEST_TEXT:
-        half = LONGEST_TEXT // 2
+        more = [f"... {len(value) - MAX_ITEMS} more"] if len(value) > MAX_ITEMS else []
+        return f"[{', '.join([*map(_text, value[:MAX_ITEMS]), *more])}]"
+    if isinstance(value, str) and len(value) > MAX_TEXT_LENGTH:
+        half = MAX_TEXT_LENGTH // 2
         return f"{dumps(value[:half], ensure_ascii=False)[:-1]}...{dumps(value[-half:], ensure_ascii=False)[1:]}"
     return dumps(value, ensure_ascii=False)

@@ -46,8 +46,8 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     def step(total: State, operation: Operation) -> State | Illegal:
         if operation.f == "transfer" or operation.status != "ok":
             return total
-        found = total_of(operation.result, overdrafts)
-        return found if not isinstance(found, str) and total in (None, found) else ILLEGAL
+        observed = total_of(operation.result, overdrafts)
+        return observed if not isinstance(observed, str) and total in (None, observed) else ILLEGAL
 
     return Model(
         "bank",

@@ -112,12 +112,12 @@ class Judge:
         from splitbrain.harness.campaign.audit import audit
         from splitbrain.harness.campaign.gate import decide
 
-        found = audit(campaign)
-        decision = decide(found.rows, gate, self.accepted, found.planned)
+        records = audit(campaign)
+        decision = decide(records.rows, gate, self.accepted, records.planned)
         notices = [*self._notices(campaign), *decision.notices]
         for notice in notices:
             self._terminal.say(notice)
-        return Judgement(campaign, found.rows, msgspec.structs.replace(decision, notices=notices))
+        return Judgement(campaign, records.rows, msgspec.structs.replace(decision, notices=notices))
 
     def _notices(self, campaign: CampaignDirectory) -> list[str]:
         """Return how the baseline may excuse new failures, and how to rewrite it."""
