@@ -43,13 +43,13 @@ lint: test-setup ## check style and types
 check: lint test ## run all that a change must pass
 
 fuzz: setup ## compare verdicts on random histories with brute force; options in FUZZ_ARGS="--count N --seed S --jobs N"
-	$(VENV)/bin/python tests/checkers/fuzz.py $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz $(FUZZ_ARGS)
 
 fuzz-models: setup ## do the same with models as users write them
-	$(VENV)/bin/python tests/checkers/fuzz_models.py $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_models $(FUZZ_ARGS)
 
 fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks with the search
-	$(VENV)/bin/python tests/checkers/fuzz_queues.py $(FUZZ_ARGS)
+	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_queues $(FUZZ_ARGS)
 
 lock: setup ## pin the newest versions that pyproject.toml allows
 	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra report --output-file requirements.lock

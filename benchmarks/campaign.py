@@ -21,8 +21,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from splitbrain.harness.campaign.create import create
-from splitbrain.harness.campaign.load import load, parse_seeds
-from splitbrain.harness.campaign.on_failure import FailureHook
+from splitbrain.harness.campaign.load_plan import load, parse_seeds
+from splitbrain.harness.campaign.on_failure_hook import FailureHook
 from splitbrain.harness.campaign.pool import RunLimits, run_all
 from splitbrain.harness.campaign.runner import CampaignRunner, Executor
 from splitbrain.harness.catalogue.row import Outcome, Row

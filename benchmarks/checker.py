@@ -45,14 +45,14 @@ from msgspec import UNSET
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.engines import KeyDecisions, decide
-from splitbrain.checkers.engines import register as unique_register
-from splitbrain.checkers.engines.decision import Answer
-from splitbrain.checkers.engines.search.shared_graphs import forget
-from splitbrain.checkers.history.columns import Columns
-from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.loops.compiled import compiled
-from splitbrain.checkers.loops.register_kernel import NEVER
+from splitbrain.checkers.history.columnar.columns import Columns
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.jit.loader import compiled
+from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
+from splitbrain.checkers.linearizability.register import zones as unique_register
+from splitbrain.checkers.linearizability.register.zones_kernel import NEVER
+from splitbrain.checkers.linearizability.search.state_table_cache import forget
 
 REPEATS = 3
 TIMEOUT_S = 10

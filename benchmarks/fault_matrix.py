@@ -30,16 +30,16 @@ from rich.table import Table
 from splitbrain.harness.environments import ENVIRONMENTS, namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.ledger import FileLedger, LedgerRun, NoLedger
 from splitbrain.harness.nemesis.controller import FaultController
+from splitbrain.harness.nemesis.random_schedule import draw
 from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
-from splitbrain.harness.nemesis.schedule import draw
 from splitbrain.harness.nemesis.specs import RecurringFault, parse_nemesis, possible
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.undo_log import FileLedger, LedgerRun, NoLedger
 
 OPEN_S = 3.0
 """How long a fault stays in force after the first look for evidence."""
@@ -170,7 +170,7 @@ def measure(options: argparse.Namespace, directory: Path) -> list[Measurement]:
         accept_unknown_hosts=options.accept_unknown_hosts,
     )
     system = Raft()
-    environment = choose.make(test, system, directory, lambda notice: print(notice, file=sys.stderr))
+    environment = choose_environment.make(test, system, directory, lambda notice: print(notice, file=sys.stderr))
     bench = Bench(environment, system, directory)
     try:
         return environment.run(lambda: bench.measure(options.seed, options.repeat))

@@ -21,9 +21,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 
-from splitbrain.harness.agent.queue import PacketQueue
-from splitbrain.harness.agent.rules import queue_rules
-from splitbrain.harness.agent.traffic import Traffic
+from splitbrain.harness.agent.iptables_rules import queue_rules
+from splitbrain.harness.agent.nfqueue import PacketQueue
+from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments import namespace
 
 OURS, PEER = "127.0.1.2", "127.0.1.1"

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from splitbrain.checkers import history, models
     from splitbrain.checkers.budget import Budget
-    from splitbrain.checkers.fates import unfinished
     from splitbrain.checkers.history import Event, History, HistoryError, Operation
-    from splitbrain.checkers.linearizable import check, check_versions
+    from splitbrain.checkers.linearizability.check import check, check_versions
+    from splitbrain.checkers.linearizability.indeterminate import unfinished
     from splitbrain.checkers.models import ILLEGAL, Model, ModelError
     from splitbrain.checkers.result import Result, Verdict, Violation, merge
 
@@ -45,9 +45,9 @@ __all__ = [
 
 _MODULES = {
     "budget": ("Budget",),
-    "fates": ("unfinished",),
+    "linearizability.indeterminate": ("unfinished",),
     "history": ("Event", "History", "HistoryError", "Operation"),
-    "linearizable": ("check", "check_versions"),
+    "linearizability.check": ("check", "check_versions"),
     "models": ("ILLEGAL", "Model", "ModelError"),
     "result": ("Result", "Verdict", "Violation", "merge"),
 }

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from splitbrain.checkers.budget import Budget, Meter, PausableClock, SpentError, paced_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizable import check, interrupted
+from splitbrain.checkers.linearizability.check import check, interrupted
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
 

@@ -10,11 +10,11 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import listed, one_line, shown_key
+from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, Times, TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
-from splitbrain.checkers.history.times import UNKNOWN_SPAN, Times, TimeSpan
-from splitbrain.checkers.history.wording import listed, one_line, shown_key
 from splitbrain.checkers.models import Model, State
-from splitbrain.checkers.models.reply_types import ReplySurvey
+from splitbrain.checkers.models.type_mismatch import ReplySurvey
 
 MOST_ROWS = 100  # of a window; more are left out in the middle
 

@@ -1,7 +1,7 @@
 """Clean up after killed harnesses, using only their ledgers.
 
-Not responsible for what a ledger looks like (`harness.ledger`), or for removing anything: each environment reclaims its
-own resources.
+Not responsible for what a ledger looks like (`harness.undo_log`), or for removing anything: each environment reclaims
+its own resources.
 
 A fault never outlives the resources of its run: packet filters are in containers, in a namespace, or in chains named
 after the run. So removing what a dead run made also undoes its faults.
@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.ledger import Abandoned, LedgerRun, Unreadable, abandoned
+from splitbrain.harness.undo_log import Abandoned, LedgerRun, Unreadable, abandoned
 
 Say = Callable[[str], None]
 

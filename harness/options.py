@@ -21,7 +21,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.untrusted import CodeName, Word
+from splitbrain.harness.untrusted_files import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS
 
 MOST_NODES: Final = 1000

@@ -66,7 +66,7 @@ def signature_of(checker: str, failure: Failure) -> Signature:
     """Return the signature of one violation; of a failed check, that of its first."""
     identity = failure.identity
     if identity is None:
-        from splitbrain.harness.run.printed_results import printed_identity
+        from splitbrain.harness.run.legacy_violations import printed_identity
 
         identity = printed_identity(failure.reason, failure.detail)
     return Signature(checker, identity.rule, identity.shape)

@@ -19,13 +19,13 @@ from functools import cache
 import pytest
 from hypothesis import HealthCheck, settings
 
-from namespaced import Namespaced
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.node_image import node_image
 from splitbrain.harness.environments.local import LocalEnvironment
-from waiting import only_builder
+from support.namespace_session import Namespaced
+from support.waiting import only_builder
 
 _unavailable = {"docker": cache(DockerEnvironment.unavailable), "local": cache(LocalEnvironment.unavailable)}
 _namespaced = pytest.StashKey[Namespaced]()

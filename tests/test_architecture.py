@@ -16,7 +16,8 @@ from statistics import median
 import networkx as nx
 import pytest
 
-ROOT = Path(__file__).parents[1]
+from support import ROOT
+
 PACKAGES = ("raft_impl", "checkers", "harness")
 AGENT = ROOT / "harness" / "agent"
 SIMULATOR = ROOT / "harness" / "environments" / "sim"
@@ -63,7 +64,7 @@ IDENTITY = {"id", "hash"}
 """Functions whose results differ from one process to the next."""
 HARMLESS = {
     "checkers/history/values.py": "hash(value) only asks whether the value has one",
-    "checkers/explain/windows.py": "id(group) is looked up in a dict that keeps the order of insertion",
+    "checkers/linearizability/counterexample/minimize.py": "id(group) is looked up in a dict that keeps the order of insertion",
 }
 
 LONGEST_FILE = 450

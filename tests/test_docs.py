@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from splitbrain.checkers.engines import IN_ORDER, REFERENCE
+from splitbrain.checkers.linearizability.dispatch import IN_ORDER, REFERENCE
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign import directory as campaign
@@ -32,9 +32,9 @@ from splitbrain.harness.run import artefact
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records
-from sweeps import sweep
+from support import ROOT
+from support.sweeps import sweep
 
-ROOT = Path(__file__).parents[1]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 GUIDES = [ROOT / "docs" / name for name in ("campaigns.md", "scale.md")]
 """Documents whose every command is run."""

@@ -6,11 +6,11 @@ import json
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.cli import COMMANDS, call
+from support import SUPPORT
 
 STALE_READ = "process,f,value,start,end\n0,write,1,1,2\n1,write,2,3,4\n2,read,1,5,6\n"
 USERS_TESTS = """
@@ -44,7 +44,7 @@ elsewhere = pytest.mark.parametrize("platform", ["darwin", "win32"])
 @pytest.fixture
 def python(platform, tmp_path):
     """A function that runs Python as on that platform."""
-    site = Path(__file__).with_name("other_platforms")
+    site = SUPPORT / "other_platforms"
     environment = {**os.environ, "PYTHONPATH": str(site), "IMITATED_PLATFORM": platform}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     (tmp_path / "stale.csv").write_text(STALE_READ)
@@ -109,7 +109,7 @@ def test_a_run_that_was_made_on_linux_is_checked(splitbrain, tmp_path):
 @elsewhere
 def test_a_record_is_not_read_through_a_symbolic_link(python, tmp_path):
     (tmp_path / "link").symlink_to("stale.csv")
-    program = "import pathlib, splitbrain.harness.untrusted as untrusted; untrusted.read(pathlib.Path('link'))"
+    program = "import pathlib, splitbrain.harness.untrusted_files as untrusted; untrusted.read(pathlib.Path('link'))"
     assert "BadRecord: link: a symbolic link" in python("-c", program, code=1).stderr
 
 

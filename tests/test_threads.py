@@ -2,7 +2,8 @@
 
 import subprocess
 import sys
-from pathlib import Path
+
+from support import SUPPORT
 
 SIMULATIONS = """
 import sys
@@ -23,7 +24,7 @@ def assert_succeeds(*arguments):
 
 
 def test_a_type_can_be_decoded_while_another_thread_first_decodes_it():
-    assert_succeeds(Path(__file__).with_name("decoding_race.py"))
+    assert_succeeds(SUPPORT / "decoding_race.py")
 
 
 def test_the_first_simulations_of_a_process_can_run_in_threads():

@@ -11,7 +11,7 @@ from itertools import chain
 import msgspec
 
 from splitbrain.checkers.formats.fields import FORMS, OF_OPERATIONS, Fields, is_called
-from splitbrain.checkers.history.limits import FileLimits
+from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 DELIMITERS = ",;\t|"

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from splitbrain.checkers.formats.edn_atoms import EdnError, Word, atom, character, text
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits, make_room, too_deep
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, make_room, too_deep
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.checkers.history.values import Map, freeze
 

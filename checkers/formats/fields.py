@@ -13,10 +13,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.edn_atoms import Word
+from splitbrain.checkers.history.columnar.events import TYPES
+from splitbrain.checkers.history.display import LOOKS, one_line, shown
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
-from splitbrain.checkers.history.recording import TYPES
-from splitbrain.checkers.history.stamps import stamp
-from splitbrain.checkers.history.wording import LOOKS, one_line, shown
+from splitbrain.checkers.history.timestamps import stamp
 
 Record = Mapping[str, Any]
 OURS = frozenset(Event.__struct_fields__)

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.checkers.budget import Budget, Meter, SpentError
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits, too_long
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, too_long
 from splitbrain.checkers.history.operation import HistoryError
 
 if TYPE_CHECKING:

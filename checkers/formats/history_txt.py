@@ -18,7 +18,7 @@ from splitbrain.checkers.formats.jepsen_lines import (
     shown,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 FORM = "0\\t:invoke\\t:read\\tnil"

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats import edn
 from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.formats.fields import Fields
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process
 from splitbrain.checkers.history.values import freeze
 

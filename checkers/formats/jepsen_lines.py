@@ -13,7 +13,7 @@ from msgspec import UNSET
 from splitbrain.checkers.formats.edn import Reader
 from splitbrain.checkers.formats.edn_atoms import EdnError, Word
 from splitbrain.checkers.formats.jepsen_edn import Clients, name
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
 
 Fields = tuple[str, Any, str | None]  # f, value and error

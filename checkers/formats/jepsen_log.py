@@ -29,7 +29,7 @@ from splitbrain.checkers.formats.jepsen_lines import (
     shown,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats.fields import Fields
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits, too_deep
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, too_deep
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 TOKEN = rb'(?s)"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\[\]{}]|[^\s,"\[\]{}]+|"'

@@ -13,9 +13,9 @@ from splitbrain.checkers.formats.fields import MOST_IGNORED, OURS, Fields
 from splitbrain.checkers.formats.files import line_count, open_binary
 from splitbrain.checkers.formats.json_events import record
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits, make_room, too_deep
+from splitbrain.checkers.history.columnar.events import Recording
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, make_room, too_deep
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
-from splitbrain.checkers.history.recording import Recording
 
 TruncatedTail = Literal["error", "drop"]
 Batch = tuple[Sequence[int], Sequence[Event]]

@@ -14,9 +14,9 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import paced
-from splitbrain.checkers.history.limits import DEFAULT, make_room, too_deep
+from splitbrain.checkers.history.columnar.value_table import depth
+from splitbrain.checkers.history.file_limits import DEFAULT, make_room, too_deep
 from splitbrain.checkers.history.operation import NEVER, STATUSES, HistoryError, Operation
-from splitbrain.checkers.history.value_table import depth
 from splitbrain.checkers.history.values import PLAIN, NotAValueError, freeze
 
 if TYPE_CHECKING:

@@ -1,7 +1,7 @@
 """Events and operations: what clients did and what they were told.
 
 An event is one line of history.jsonl. An operation is an invocation together with its completion.
-Not responsible for pairing events up: see `checkers.history.recording`.
+Not responsible for pairing events up: see `checkers.history.columnar.events`.
 """
 
 from typing import Any, Final, Literal, get_args
@@ -9,8 +9,8 @@ from typing import Any, Final, Literal, get_args
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from splitbrain.checkers.history.display import argument, one_line, outcome
 from splitbrain.checkers.history.values import PLAIN, exact_key
-from splitbrain.checkers.history.wording import argument, one_line, outcome
 
 NEMESIS: Final = "nemesis"
 MISSING: Final = -1  # an index or a time that an event does not have

@@ -10,8 +10,8 @@ from fractions import Fraction
 from math import isfinite
 
 from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.display import shown
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
 from splitbrain.checkers.models.stale_reads import FindAnomaly
 

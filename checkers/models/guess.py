@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import LOOKS
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import Map
-from splitbrain.checkers.history.wording import LOOKS
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
-from splitbrain.checkers.models.replies import DELETES, token_of
-from splitbrain.checkers.models.reply_types import NULL, type_of
+from splitbrain.checkers.models.normalize_replies import DELETES, token_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
+from splitbrain.checkers.models.type_mismatch import NULL, type_of
 
 Kinds = Sequence[Operation]
 MODEL_HINT = "name one with --model"

@@ -1,6 +1,6 @@
 """The functions behind some hints of the built-in models: `satisfiable`, `values_of` and `projections`.
 
-tests/checkers/test_parts.py compares each of them with brute force.
+tests/checkers/models/test_hints.py compares each of them with brute force.
 """
 
 from bisect import bisect_right

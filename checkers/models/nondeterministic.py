@@ -5,8 +5,8 @@ from typing import Any, NoReturn
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import exact_key
-from splitbrain.checkers.models.misuse import MisuseError, hashable_instead, misuse
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, names_of
+from splitbrain.checkers.models.user_errors import MisuseError, hashable_instead, misuse
 
 Steps = Callable[[Any, Operation], Iterable[State]]
 EXPECTED = "return a list of every state that may follow, empty if the operation is illegal"

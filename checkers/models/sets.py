@@ -5,12 +5,12 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.describe import did
+from splitbrain.checkers.history.display import shown
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.phrases import did
-from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.hints import Pair, Undoings, element_projections, elements, put_before, repeated
-from splitbrain.checkers.models.membership import by_elements, found_it, wrong_answer
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, frozen_initial
+from splitbrain.checkers.models.set_membership import by_elements, found_it, wrong_answer
 from splitbrain.checkers.models.stale_reads import FindAnomaly, Observation, Stale, Update, stale_observations
 
 READS = frozenset({"contains", "read"})

@@ -19,9 +19,9 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history.describe import did
+from splitbrain.checkers.history.display import shown, shown_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.phrases import did
-from splitbrain.checkers.history.wording import shown, shown_key
 from splitbrain.checkers.models.model import Anomaly
 
 _call_rank, _return_rank = attrgetter("operation.call_rank"), attrgetter("operation.return_rank")

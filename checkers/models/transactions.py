@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
+from splitbrain.checkers.history.display import shown
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.wording import shown
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"

@@ -2,10 +2,10 @@
 
 import msgspec
 
-from splitbrain.checkers.raft.cluster import ClusterState, NodeState
+from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.entries import Terms
-from splitbrain.checkers.raft.findings import Finding
 from splitbrain.checkers.raft.trace import Record
+from splitbrain.checkers.raft.violations import Finding
 
 
 class Leader(msgspec.Struct, frozen=True):

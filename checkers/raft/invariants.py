@@ -9,11 +9,11 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.raft.cluster import ClusterState
-from splitbrain.checkers.raft.coverage import Coverage
-from splitbrain.checkers.raft.findings import Finding, Property
+from splitbrain.checkers.raft.cluster_state import ClusterState
 from splitbrain.checkers.raft.rules import Rules
 from splitbrain.checkers.raft.trace import TraceError, Traces
+from splitbrain.checkers.raft.trace_gaps import Coverage
+from splitbrain.checkers.raft.violations import Finding, Property
 from splitbrain.checkers.result import Verdict
 
 TRACE = "trace.jsonl"

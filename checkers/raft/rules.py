@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.raft.cluster import ClusterState, NodeState
+from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.elections import Elections
 from splitbrain.checkers.raft.entries import Terms
-from splitbrain.checkers.raft.execution import Execution
-from splitbrain.checkers.raft.findings import Finding
 from splitbrain.checkers.raft.replication import Replication
+from splitbrain.checkers.raft.state_machine import Execution
 from splitbrain.checkers.raft.trace import Batch, Record, TraceError
+from splitbrain.checkers.raft.violations import Finding
 
 _ABOUT_COMMITTED = ("commit", "snapshot_install")
 """The kinds of records that name the committed entry themselves."""

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from splitbrain.checkers.loops import cycles, schedule
-from splitbrain.checkers.loops.dependencies import FREE, NONE, RW, WR
-from splitbrain.checkers.loops.search_arrays import Integers
+from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.transactions.kernels import cycles, replay
+from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link
 from splitbrain.checkers.transactions.table import Transactions
 
@@ -69,14 +69,14 @@ class LevelGraph:
         """Return the schedule that `order` stands for and its commits, once it has explained every reply."""
         loops, table, versions = self.transactions.loops, self.transactions.table, self.transactions.versions
         events, commits = loops.filled(2 * len(table.status), 0), loops.filled(len(table.status), 0)
-        count = loops.of(schedule.fill)(self.order, self.edges.width, versions.committed, events, commits)
+        count = loops.of(replay.fill)(self.order, self.edges.width, versions.committed, events, commits)
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:
-            explains = loops.of(schedule.reads_snapshots)(table, events)
+            explains = loops.of(replay.reads_snapshots)(table, events)
         elif self.level.last_kind == WR:
-            explains = loops.of(schedule.reads_committed)(table, commits, versions.seen)
+            explains = loops.of(replay.reads_committed)(table, commits, versions.seen)
         else:
-            explains = loops.of(schedule.reads_uncommitted)(table, commits, versions.seen, versions.final)
-        if not (explains and loops.of(schedule.respects_replies)(table, events, self.level.time)):
+            explains = loops.of(replay.reads_uncommitted)(table, commits, versions.seen, versions.final)
+        if not (explains and loops.of(replay.respects_replies)(table, events, self.level.time)):
             raise AssertionError(f"the order that was found for {self.level.name} does not replay")
         return events, commits

@@ -6,14 +6,24 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import Meter, SpentError, paced
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.recorded import RecordedOperations
-from splitbrain.checkers.history.recording import FAIL, INFO, TYPES, Numbers
-from splitbrain.checkers.history.text_table import TextTable
-from splitbrain.checkers.history.wording import shown
-from splitbrain.checkers.loops import Loops, dependencies, scanner
-from splitbrain.checkers.loops.dependencies import FLAWS, NONE, READ, UNANSWERED, WRITE, Dependencies, Table, Versions
+from splitbrain.checkers.history.columnar.events import FAIL, INFO, TYPES, Numbers
+from splitbrain.checkers.history.columnar.lazy_json import TextTable
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.jit.backend import Loops
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, steps_of
+from splitbrain.checkers.transactions.kernels import dependencies, json_scan
+from splitbrain.checkers.transactions.kernels.dependencies import (
+    FLAWS,
+    NONE,
+    READ,
+    UNANSWERED,
+    WRITE,
+    Dependencies,
+    Table,
+    Versions,
+)
 
 _WORDS_A_STEP = 40  # about what the table, the dependencies and one graph take
 _EDGES_A_STEP = 3
@@ -98,16 +108,16 @@ def _scanned(history: History, loops: Loops) -> Table | None:
     if not isinstance(texts, TextTable) or recording.key is not None:
         return None
     columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
-    recorded = scanner.Recorded(loops.bytes_of(texts.text), *map(loops.array, columns))
+    recorded = json_scan.Recorded(loops.bytes_of(texts.text), *map(loops.array, columns))
     count, steps, values = len(history), len(texts.text) // 8 + 1, len(texts.text) // 2  # unused pages cost nothing
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
     table = Table(True, 0, loops.array(history.columns.events), *(loops.filled(size, 0) for size in sizes))
-    steps = loops.of(scanner.scan)(recorded, table)
+    steps = loops.of(json_scan.scan)(recorded, table)
     if steps == NONE:
         return None
-    loops.of(scanner.renumber)(table.process)
+    loops.of(json_scan.renumber)(table.process)
     return table._replace(
-        keys=loops.of(scanner.renumber)(table.key[:steps]),
+        keys=loops.of(json_scan.renumber)(table.key[:steps]),
         transaction=table.transaction[:steps],
         action=table.action[:steps],
         key=table.key[:steps],

@@ -16,10 +16,10 @@ import time
 from dataclasses import asdict
 from pathlib import Path
 
+from .nfqueue import PacketQueue
 from .process import Process
-from .queue import PacketQueue
-from .service import node_in
-from .traffic import Traffic
+from .systemd_service import node_in
+from .traffic_shaping import Traffic
 
 PERIOD_S = 0.1
 _PAGE_BYTES = 4096

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from .rules import discovery_rules, probes
+from .iptables_rules import discovery_rules, probes
 
 _IPV4, _IPV6 = "iptables", "ip6tables"
 _CATCHING = {"DROP", "NFQUEUE"}

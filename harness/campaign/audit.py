@@ -12,17 +12,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
-from splitbrain.harness.campaign.expand import shard_of
+from splitbrain.harness.campaign.expand_plan import shard_of
 from splitbrain.harness.campaign.gate import PlannedRuns
 from splitbrain.harness.catalogue.cells import Job
-from splitbrain.harness.catalogue.first_version import renamed_text
+from splitbrain.harness.catalogue.legacy_names import renamed_text
 from splitbrain.harness.catalogue.row import Row, counts_of
 from splitbrain.harness.catalogue.row_builder import RunRecord, job_and_attempt, missing_file, read_record
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import save, sync
-from splitbrain.harness.untrusted import BadRecord, Count, Integer
+from splitbrain.harness.untrusted_files import BadRecord, Count, Integer
 
 
 class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -191,7 +191,7 @@ def _compare_with_summary(
 ) -> Iterator[str]:
     """Yield where the summary differs from the runs."""
     try:
-        summary = untrusted.load(campaign.summary, Summary)
+        summary = untrusted_files.load(campaign.summary, Summary)
     except BadRecord as error:
         yield f"{campaign.summary.name}: {error.reason}"
         return

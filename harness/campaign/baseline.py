@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.cells import Cell
+from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.catalogue.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import save
-from splitbrain.harness.untrusted import BadRecord, Integer
+from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 
 SCHEMA = 1
@@ -137,11 +137,11 @@ def read(path: Path) -> Baseline:
     """Return the baseline in a file. Raises `UsageError` if it has none."""
     hint = "create one with splitbrain gate --write-baseline"
     try:
-        content = untrusted.read(path, follow=True)
+        content = untrusted_files.read(path, follow=True)
     except BadRecord as error:
         raise UsageError(f"--baseline {error}; {hint}") from None
     try:
-        baseline = untrusted.decode(path, content, Baseline)
+        baseline = untrusted_files.decode(path, content, Baseline)
     except BadRecord as error:
         raise UsageError(f"--baseline {path}: not a baseline ({error.reason}); {hint}") from None
     if baseline.baseline != SCHEMA:

@@ -25,7 +25,7 @@ from splitbrain.harness.campaign.retention import RESULT_FILES
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.catalogue.row_builder import ProcessExit, row_of_exit
 from splitbrain.harness.catalogue.run_files import Assignment
-from splitbrain.harness.environments.scratch import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.run import check_state

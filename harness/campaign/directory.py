@@ -28,11 +28,11 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import untrusted
-from splitbrain.harness.campaign.expand import cells_of, jobs_of, seeds_of, shard_of
-from splitbrain.harness.campaign.load import load
+from splitbrain.harness import untrusted_files
+from splitbrain.harness.campaign.expand_plan import cells_of, jobs_of, seeds_of, shard_of
+from splitbrain.harness.campaign.load_plan import load
 from splitbrain.harness.campaign.plan import MOST_RUNS, NONE, Plan
-from splitbrain.harness.catalogue import first_version
+from splitbrain.harness.catalogue import legacy_names
 from splitbrain.harness.catalogue.cells import Cell, Job
 from splitbrain.harness.catalogue.run_files import Assignment, NameOrNone, Seed
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -40,7 +40,7 @@ from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import check_state
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.untrusted import BadRecord, Integer, Moment
+from splitbrain.harness.untrusted_files import BadRecord, Integer, Moment
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -137,17 +137,17 @@ class CampaignDirectory:
         """Return `campaign.json`. Raises `UsageError` if it is unreadable or contradicts itself."""
         file = self.path / CAMPAIGN
         try:
-            content = untrusted.read(file)
-            head = untrusted.decode(file, content, _Head)
+            content = untrusted_files.read(file)
+            head = untrusted_files.decode(file, content, _Head)
             if head.schema > SCHEMA:
                 raise UsageError(
                     f"{file}: written by a newer splitbrain, {short(head.version, 40)}, with schema {head.schema}; "
                     f"this version reads schema {SCHEMA}"
                 )
-            definition = untrusted.decode(file, content, Definition)
+            definition = untrusted_files.decode(file, content, Definition)
         except BadRecord as error:
             raise UsageError(f"{self.path}: not a campaign ({CAMPAIGN}: {error.reason})") from None
-        if first_version.is_plan(definition.plan):
+        if legacy_names.is_plan(definition.plan):
             definition = _renamed(definition)
         if (problem := _contradiction(definition)) is not None:
             raise UsageError(f"{file}: {problem}; restore the file, or start a new campaign")
@@ -250,9 +250,9 @@ def _renamed(definition: Definition) -> Definition:
     """Return the definition of a campaign of version 0.1.0 under today's names."""
     return msgspec.structs.replace(
         definition,
-        plan=first_version.renamed_plan(definition.plan),
-        cells=[first_version.renamed_cell(cell) for cell in definition.cells],
-        failed=[(first_version.renamed_cell(cell), seed) for cell, seed in definition.failed],
+        plan=legacy_names.renamed_plan(definition.plan),
+        cells=[legacy_names.renamed_cell(cell) for cell in definition.cells],
+        failed=[(legacy_names.renamed_cell(cell), seed) for cell, seed in definition.failed],
     )
 
 

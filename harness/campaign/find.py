@@ -15,17 +15,17 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.create import changed_settings
 from splitbrain.harness.campaign.directory import CAMPAIGN, JOB, PRUNED, CampaignDirectory
-from splitbrain.harness.campaign.load import Table, laid_over, load
+from splitbrain.harness.campaign.load_plan import Table, laid_over, load
 from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.catalogue.parse_time import format_time
 from splitbrain.harness.catalogue.run_files import load_assignment
-from splitbrain.harness.catalogue.since import format_time
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
-from splitbrain.harness.untrusted import BadRecord, Moment
+from splitbrain.harness.untrusted_files import BadRecord, Moment
 
 _STAMPED = rf"(?P<plan>.+)-(?P<time>{STAMP})"
 """The name that a campaign's directory gets."""
@@ -181,7 +181,7 @@ def _entry(store: Path, name: str) -> Entry | None:
     if campaign.path.is_symlink():
         return _inferred(campaign, [])
     try:
-        head = untrusted.load(campaign.path / CAMPAIGN, _Head)
+        head = untrusted_files.load(campaign.path / CAMPAIGN, _Head)
     except BadRecord:
         return None if is_pruned(campaign.path) else _inferred(campaign, _run_directories(campaign.path))
     return Entry(campaign=campaign, plan=head.plan.name, began=head.began, renamed=head.campaign != name)

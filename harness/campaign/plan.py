@@ -26,7 +26,7 @@ from pydantic import (
 from pydantic_core.core_schema import CoreSchema, no_info_after_validator_function
 
 from splitbrain.harness.campaign.thresholds import parse_threshold
-from splitbrain.harness.environments.existing import EXISTING
+from splitbrain.harness.environments.existing_hosts import EXISTING
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import MIXED_RATES, MOST_SECONDS, OPTIONS, Option, Options, either, number_or_word

@@ -17,7 +17,7 @@ from typing import BinaryIO
 
 from splitbrain.harness.agent.process import state_of
 
-STARTER = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.starter")
+STARTER = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.forkserver")
 _POLL_S = 0.01
 
 

@@ -30,7 +30,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign import own_files
+from splitbrain.harness.campaign import generated_files
 from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.directory import CAMPAIGN
 from splitbrain.harness.campaign.find import Entry, entries, is_pruned
@@ -85,8 +85,8 @@ class _Stored:
     def own_paths(self) -> list[Path]:
         """Return what removing it deletes."""
         if self.entry is None:
-            return own_files.with_directory(self.path, own_files.of_run(self.path))
-        paths = own_files.with_directory(self.path, own_files.of_campaign(self.path))
+            return generated_files.with_directory(self.path, generated_files.of_run(self.path))
+        paths = generated_files.with_directory(self.path, generated_files.of_campaign(self.path))
         return paths if self.path in paths[-1:] else [path for path in paths if path != self.path / CAMPAIGN]
 
     @cached_property
@@ -235,9 +235,9 @@ class _Pruner:
         if self._dry_run:
             self._gone.update(map(str, paths))
         elif one.entry is None:
-            own_files.delete(paths)
+            generated_files.delete(paths)
         else:
-            own_files.delete_campaign(one.path)
+            generated_files.delete_campaign(one.path)
         self.removed[one.path] = None
         self._rows.pop(one.path, None)
         self._count(freed)
@@ -284,7 +284,7 @@ class _Pruner:
         if self._dry_run:
             self._gone.update(map(str, paths))
         else:
-            own_files.delete(paths)
+            generated_files.delete(paths)
 
     def _update_copy_of_catalogue(self, rows: Sequence[Row]) -> None:
         """Find out how large the catalogue would be. That cannot be computed from the number of its rows."""
@@ -337,10 +337,10 @@ def _finish_deletions(store: Path) -> None:
             if path.is_symlink():
                 continue
             if is_pruned(path):
-                own_files.delete_campaign(path)
+                generated_files.delete_campaign(path)
             elif re.fullmatch(_HALF_DELETED, path.name):
-                own_files.delete(own_files.of_campaign(path))
-                own_files.delete(own_files.with_directory(path, own_files.of_run(path)))
+                generated_files.delete(generated_files.of_campaign(path))
+                generated_files.delete(generated_files.with_directory(path, generated_files.of_run(path)))
 
 
 def _campaigns(store: Path) -> Iterator[_Stored]:

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign import own_files
+from splitbrain.harness.campaign import generated_files
 from splitbrain.harness.campaign.plan import Keep
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
-from splitbrain.harness.untrusted import inside
+from splitbrain.harness.untrusted_files import inside
 
 _ROW_FILES = frozenset({"job.json", "row.json"})
 RESULT_FILES = _ROW_FILES | {DEFINITION, RESULTS, REPORT}
@@ -28,7 +28,7 @@ _KEPT = {"row": _ROW_FILES, "results": RESULT_FILES}
 
 def surplus(run: Path, keeps: str) -> list[Path]:
     """Return what splitbrain wrote in a run's directory beyond its `results`, or its `row`."""
-    return own_files.of_run(run, _KEPT[keeps])
+    return generated_files.of_run(run, _KEPT[keeps])
 
 
 def reduce(store: Path, row: Row, keeps: str) -> Row:
@@ -40,7 +40,7 @@ def reduce(store: Path, row: Row, keeps: str) -> Row:
         with suppress(EnvironmentFailure):
             save(run / "row.json", reduced)
             is_saved = True
-    own_files.delete(surplus(run, keeps))
+    generated_files.delete(surplus(run, keeps))
     if not is_saved:
         save(run / "row.json", reduced)
     return reduced

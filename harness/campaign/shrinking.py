@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.campaign import own_files
+from splitbrain.harness.campaign import generated_files
 from splitbrain.harness.campaign.audit import audit
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import CampaignDirectory, clear
@@ -18,12 +18,12 @@ from splitbrain.harness.campaign.gate import FailureGroup, group_failures
 from splitbrain.harness.campaign.plan import Plan
 from splitbrain.harness.campaign.pool import end_process
 from splitbrain.harness.campaign.processes import ChildProcesses
-from splitbrain.harness.catalogue.facts import read_json
-from splitbrain.harness.run.shrink.summary import SHRUNK, SUMMARY, Summary
+from splitbrain.harness.catalogue.saved_run import read_json
+from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import own_code
-from splitbrain.harness.untrusted import inside
+from splitbrain.harness.untrusted_files import inside
 
 _LEAST_S = 1.0
 """With less, hardly any failure is found again."""
@@ -76,7 +76,7 @@ def _shrink(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: 
 def _delete_shrunk(directory: Path) -> None:
     """Delete what an earlier attempt left, but no file of the user's."""
     if directory.is_dir() and not directory.is_symlink():
-        own_files.delete(own_files.with_directory(directory, own_files.of_run(directory)))
+        generated_files.delete(generated_files.with_directory(directory, generated_files.of_run(directory)))
     else:
         clear(directory)
 

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness import options
 from splitbrain.harness.options import OPTIONS, Settings, is_left_out, plain
-from splitbrain.harness.untrusted import Integer
+from splitbrain.harness.untrusted_files import Integer
 
 
 class Cell(Settings, frozen=True, kw_only=True, order=True):

@@ -24,7 +24,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.store import is_link_name
-from splitbrain.harness.untrusted import Absent, BadRecord, is_text, require_file
+from splitbrain.harness.untrusted_files import Absent, BadRecord, is_text, require_file
 
 FILE = "catalogue.sqlite"
 SCHEMA = 2

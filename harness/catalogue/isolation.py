@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from splitbrain.harness.catalogue.facts import read_results, read_test
+from splitbrain.harness.catalogue.saved_run import read_results, read_test
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.systems import SYSTEMS, transactions
 

@@ -10,9 +10,9 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.stats import Statistics
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.spellings import Spellings
+from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.signature import Signature
-from splitbrain.harness.untrusted import Command, Count, Integer, Moment, RunPath, Seconds, Word
+from splitbrain.harness.untrusted_files import Command, Count, Integer, Moment, RunPath, Seconds, Word
 
 
 class Outcome(StrEnum):

@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.catalogue.cells import Cell, cell_of_command
-from splitbrain.harness.catalogue.facts import Facts, SavedResults, load_results, read_facts, read_results, read_test
 from splitbrain.harness.catalogue.row import (
     COUNTED,
     CRASHES,
@@ -26,11 +25,19 @@ from splitbrain.harness.catalogue.row import (
     Row,
 )
 from splitbrain.harness.catalogue.run_files import Assignment, load_assignment, load_row
+from splitbrain.harness.catalogue.saved_run import (
+    Facts,
+    SavedResults,
+    load_results,
+    read_facts,
+    read_results,
+    read_test,
+)
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state
 from splitbrain.harness.run.check_state import CheckState
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
-from splitbrain.harness.untrusted import Absent, BadRecord
+from splitbrain.harness.untrusted_files import Absent, BadRecord
 
 
 class ProcessExit(msgspec.Struct, frozen=True):

@@ -10,12 +10,12 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.first_version import is_first, renamed_cell, renamed_text
+from splitbrain.harness.catalogue.legacy_names import is_first, renamed_cell, renamed_text
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.test import LAST_SEED
-from splitbrain.harness.untrusted import WORD, Count, Moment
+from splitbrain.harness.untrusted_files import WORD, Count, Moment
 from splitbrain.harness.version import VERSION
 
 NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]
@@ -37,16 +37,16 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
 def load_assignment(run: Path) -> Assignment:
     """Return the content of `job.json`. Raises `BadRecord`."""
     path = run / "job.json"
-    content = untrusted.read(path)
-    found = untrusted.decode(path, content, Assignment)
+    content = untrusted_files.read(path)
+    found = untrusted_files.decode(path, content, Assignment)
     return msgspec.structs.replace(found, cell=renamed_cell(found.cell)) if is_first(content) else found
 
 
 def load_row(run: Path) -> Row:
     """Return the content of `row.json`, with `run` taken from the directory. Raises `BadRecord`."""
     path = run / "row.json"
-    content = untrusted.read(path)
-    row = msgspec.structs.replace(untrusted.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")
+    content = untrusted_files.read(path)
+    row = msgspec.structs.replace(untrusted_files.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")
     if not is_first(content):
         return row
     return msgspec.structs.replace(row, cell=renamed_cell(row.cell), command=renamed_text(row.command))

@@ -22,10 +22,10 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import axes, expanded, fields_of, picked
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.judging import GateOptions, Judge, print_decision
+from splitbrain.harness.commands.gate_options import GateOptions, Judge, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
-from splitbrain.harness.ledger import left_in
+from splitbrain.harness.undo_log import left_in
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.audit import Summary
@@ -53,7 +53,7 @@ class PlanOptions:
 
     def table(self) -> dict[str, Any]:
         """Return the settings in the shape of a plan."""
-        from splitbrain.harness.campaign.load import parse_seeds
+        from splitbrain.harness.campaign.load_plan import parse_seeds
 
         return _given(
             name=self.name,
@@ -106,7 +106,7 @@ def campaign_command(
         maker = _engine(engine, scheduler, wanted, terminal)
         _prune(campaign.store, wanted, terminal, campaign)
     else:
-        from splitbrain.harness.campaign.load import load
+        from splitbrain.harness.campaign.load_plan import load
 
         wanted = load(plan, options)
         if dry_run:
@@ -180,7 +180,7 @@ def _resumed(
     """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all."""
     from splitbrain.harness.campaign.create import require_unchanged
     from splitbrain.harness.campaign.find import find, find_to_resume, require_resumable
-    from splitbrain.harness.campaign.load import laid_over, load
+    from splitbrain.harness.campaign.load_plan import laid_over, load
 
     if path is not None and not path.is_file():
         campaign = find(store, str(path))
@@ -254,11 +254,11 @@ def _conduct(
 ) -> Summary:
     """Run the campaign and return its summary."""
     from splitbrain.harness.campaign.baseline import EMPTY
-    from splitbrain.harness.campaign.on_failure import FailureHook
+    from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
     from splitbrain.harness.campaign.shrinking import shrink_failures
     from splitbrain.harness.commands.console.progress import CampaignProgress
-    from splitbrain.harness.report.morning import write_morning_report
+    from splitbrain.harness.report.campaign_summary import write_morning_report
 
     with campaign.locked(), CampaignProgress(campaign.name) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
@@ -281,7 +281,7 @@ def _conduct(
 
 def _finish(campaign: CampaignDirectory, summary: Summary, judge: Judge | None, gate: Gate, terminal: Terminal) -> int:
     """Print the summary, and the decision if there is to be one. Return the exit code."""
-    from splitbrain.harness.report.campaign import render, sentence
+    from splitbrain.harness.report.campaign_text import render, sentence
 
     made = judge.decide(campaign, gate) if judge is not None else None
     if terminal.json:

@@ -20,9 +20,9 @@ from splitbrain import checkers
 from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
 from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.formats.files import STANDARD_INPUT, history_in
-from splitbrain.checkers.formats.initial_value import InitialValue, read_initial_value
-from splitbrain.checkers.formats.questions import AUTO, ModelCheck
-from splitbrain.checkers.history.limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.inference.check import AUTO, ModelCheck
+from splitbrain.checkers.inference.initial_value import InitialValue, read_initial_value
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands import history_flags as flags
 from splitbrain.harness.commands.console.arguments import Argument, Flag
@@ -174,7 +174,7 @@ def _require_valid_options(
     paths: Sequence[Path], model: str, engine: str, time_limit: float | None, memory_limit: int | None
 ) -> None:
     """Raise UsageError or ModelError for invalid options, before any file is read."""
-    from splitbrain.checkers.engines import ENGINES
+    from splitbrain.checkers.linearizability.dispatch import ENGINES
 
     if model != AUTO:
         models.get(model)
@@ -282,7 +282,7 @@ def _check_path(request: FileCheck) -> Checked:
     start = time.perf_counter()
     checked = _check_history(request)
     if checked.verdict is Verdict.VALID and request.path.is_dir():
-        from splitbrain.harness.catalogue.facts import read_results
+        from splitbrain.harness.catalogue.saved_run import read_results
 
         recorded = read_results(request.path)
         if recorded is not None and (problem := recorded.cut_short(request.path)) is not None:
@@ -328,7 +328,7 @@ def _as_text(
     guessed = request.model == AUTO
     picture = None
     if request.picture and (violation := result.violation or result.anomaly) is not None:
-        from splitbrain.checkers.explain.drawing import svg
+        from splitbrain.checkers.svg.document import svg
 
         picture = svg(violation)
     fates = "".join(f"{one.fate:<6} {one.operation}\n" for one in unfinished or ())
@@ -359,7 +359,7 @@ def _as_text(
 
 def _unfinished(result: Result, model: models.Model, meter: Meter) -> Iterator[UnfinishedOperation]:
     """Yield what is known of each unfinished operation of a valid result, within the budget."""
-    from splitbrain.checkers.fates import unfinished
+    from splitbrain.checkers.linearizability.indeterminate import unfinished
 
     for one, fate in unfinished(result, model, meter):
         yield UnfinishedOperation(str(one), fate, one.line)

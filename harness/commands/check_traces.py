@@ -7,17 +7,17 @@ import msgspec
 
 from splitbrain.checkers.raft.invariants import TRACE
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import untrusted
-from splitbrain.harness.catalogue.facts import read_results
+from splitbrain.harness import untrusted_files
+from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.commands.console.terminal import Terminal, printable
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.check import Check
+from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.judge import invariants
 from splitbrain.harness.store import DEFINITION
 
 
 class _Nodes(msgspec.Struct):
-    nodes: tuple[untrusted.Word, ...]
+    nodes: tuple[untrusted_files.Word, ...]
 
 
 def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
@@ -51,9 +51,9 @@ def _nodes(run: Path) -> tuple[str, ...]:
     hint = f"--invariants takes the directory of a run, or any that has NODE/{TRACE}"
     try:
         if (run / DEFINITION).exists():
-            return untrusted.load(run / DEFINITION, _Nodes).nodes
+            return untrusted_files.load(run / DEFINITION, _Nodes).nodes
         nodes = sorted(node.name for node in run.iterdir() if not node.is_symlink() and (node / TRACE).exists())
-    except untrusted.BadRecord as error:
+    except untrusted_files.BadRecord as error:
         raise UsageError(f"{error}; {hint}") from error
     except OSError as error:
         raise UsageError(f"{run}: {error.strerror}; {hint}") from error

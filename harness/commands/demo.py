@@ -11,9 +11,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.one_run import enter_namespace, execute, heal_before, print_results
+from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_results
 from splitbrain.harness.options import Options
-from splitbrain.harness.run.choose import choose
+from splitbrain.harness.run.choose_environment import choose
 from splitbrain.harness.store import create
 from splitbrain.harness.test import define
 

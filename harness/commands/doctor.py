@@ -28,7 +28,7 @@ from splitbrain.harness.environments.docker.containers import labels
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -76,7 +76,7 @@ def doctor_command(
     Always exits with 0, because the simulator needs nothing.
     """
     findings = [_find(check) for check in CHECKS]
-    reasons = {name: choose.unavailable(environment) for name, environment in ENVIRONMENTS.items()}
+    reasons = {name: choose_environment.unavailable(environment) for name, environment in ENVIRONMENTS.items()}
     if as_json:
         Terminal(as_json).document({"environments": reasons, "checks": findings})
         return
@@ -86,7 +86,7 @@ def doctor_command(
     terminal.table(titles, rows, colours={"yes": "green", "no": "yellow"}, piped_width=_PIPED_WIDTH)
     terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
     terminal.lines(f"{name}: {f'no: {reason}' if reason else 'yes'}" for name, reason in reasons.items())
-    taken, _ = choose.choose("auto")
+    taken, _ = choose_environment.choose("auto")
     terminal.lines([f"splitbrain run --env auto uses {taken}"])
 
 

@@ -1,4 +1,4 @@
-"""`splitbrain export`: write a run as a regression test that needs nothing else (`harness.report.regression`)."""
+"""`splitbrain export`: write a run as a regression test that needs nothing else (`harness.report.regression_test`)."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.exported_history import choose_history
-from splitbrain.harness.report.regression import recorded, recorded_transactions, simulated
+from splitbrain.harness.report.regression_test import recorded, recorded_transactions, simulated
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validated, with_code
-from splitbrain.harness.untrusted import require_file
+from splitbrain.harness.untrusted_files import require_file
 
 
 def export_command(

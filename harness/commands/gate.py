@@ -12,7 +12,7 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import expanded, fields_of
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.judging import GateOptions, Judge, print_decision
+from splitbrain.harness.commands.gate_options import GateOptions, Judge, print_decision
 
 
 @expanded(fields_of(GateOptions))

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Annotated, TypeVar
 
 from splitbrain.checkers import formats
+from splitbrain.checkers.formats.detect import FORMATS
 from splitbrain.checkers.formats.fields import ROLES
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.errors import UsageError
@@ -27,7 +28,7 @@ def conventions_of(
 ) -> formats.Conventions:
     """Return the options that say how to read files. Raises UsageError for an unknown choice."""
     return formats.Conventions(
-        form=one_of("--format", form, "auto", *formats.FORMATS),
+        form=one_of("--format", form, "auto", *FORMATS),
         failed_cas=one_of("--failed-cas", failed_cas, "auto", "observe", "ignore"),
         nil_read=one_of("--nil-read", nil_read, "value", "unknown"),
         truncated_tail=one_of("--truncated-tail", truncated_tail, "error", "drop"),

@@ -20,8 +20,8 @@ def merge_command(
     """Merge the shards of a campaign into one. Exits with its verdict: invalid over unknown over valid."""
     from splitbrain.harness.campaign.find import find
     from splitbrain.harness.campaign.merge import merge, missing_shards
-    from splitbrain.harness.report.campaign import render, sentence
-    from splitbrain.harness.report.morning import write_morning_report
+    from splitbrain.harness.report.campaign_summary import write_morning_report
+    from splitbrain.harness.report.campaign_text import render, sentence
 
     found = [find(store, str(path)) for path in shards]
     terminal = Terminal(json)

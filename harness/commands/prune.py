@@ -23,7 +23,7 @@ def prune_command(
 
     A campaign whose plan has [store] does this by itself, before and after its runs.
     """
-    from splitbrain.harness.campaign.load import load
+    from splitbrain.harness.campaign.load_plan import load
     from splitbrain.harness.campaign.prune import prune
 
     given = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def counts_versions(directory: Path) -> bool:
     """Return whether the versions in a recorded run are known to count the updates of each key."""
-    from splitbrain.harness.catalogue.facts import read_test
+    from splitbrain.harness.catalogue.saved_run import read_test
     from splitbrain.harness.systems import SYSTEMS
     from splitbrain.harness.systems.client import COUNTED
 
@@ -38,7 +38,7 @@ def workload_of(directory: Path, isolation: str | None = None) -> Workload | Non
     if not directory.is_dir():
         return None
     # Not for mere files: this takes longer to import than most histories to check.
-    from splitbrain.harness.catalogue.facts import read_test
+    from splitbrain.harness.catalogue.saved_run import read_test
     from splitbrain.harness.workloads import WORKLOADS
     from splitbrain.harness.workloads.register import Register
 

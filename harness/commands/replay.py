@@ -17,9 +17,9 @@ from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.one_run import enter_namespace, execute, heal_before, print_results
+from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.artefact import Artefact, OtherVersion, failure_of, read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay import (
@@ -107,7 +107,7 @@ class Replay:
 
     def prepare(self) -> None:
         """Prepare for runs in the environment. For `local`, another process makes them and decides the exit code."""
-        self.environment, _ = choose.choose(self.environment)
+        self.environment, _ = choose_environment.choose(self.environment)
         heal_before(self.terminal)
         enter_namespace(self.environment)
 

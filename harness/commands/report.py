@@ -93,8 +93,8 @@ def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) ->
     """Write the page of a campaign, and return where. Raises `UsageError` if there is no such campaign."""
     from splitbrain.harness.campaign.find import find
     from splitbrain.harness.catalogue import index as catalogue
+    from splitbrain.harness.report.campaign_history import look_back
     from splitbrain.harness.report.campaign_page import campaign_page
-    from splitbrain.harness.report.night import look_back
 
     try:
         campaign = find(store, name)

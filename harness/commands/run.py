@@ -11,10 +11,10 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.one_run import enter_namespace, execute, heal_before, print_failure, print_results
+from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_failure, print_results
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 from splitbrain.harness.store import create, take
 from splitbrain.harness.test import define
 
@@ -34,10 +34,10 @@ def run_command(
 
     Exits with 0 if every check passes (valid), 1 if one fails (invalid), 2 if the result is unknown.
     """
-    environment, why = choose.choose(options["env"])
+    environment, why = choose_environment.choose(options["env"])
     given = Options(**{**options, "env": environment})
     test = define(given, random.SystemRandom().randrange(1 << 31) if seed is None else seed)
-    choose.require_possible(test)
+    choose_environment.require_possible(test)
     terminal = Terminal(json)
     if options["env"] != environment:
         terminal.say(f"environment {environment}: {why}")

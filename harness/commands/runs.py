@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.harness.catalogue.since import parse_time
+from splitbrain.harness.catalogue.parse_time import parse_time
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
@@ -62,9 +62,9 @@ def show_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Show one run on one screen, or a campaign's morning report."""
-    from splitbrain.harness.catalogue.facts import read_results
     from splitbrain.harness.catalogue.row_builder import row_of_directory
-    from splitbrain.harness.report.runs import screen
+    from splitbrain.harness.catalogue.saved_run import read_results
+    from splitbrain.harness.report.run_listing import screen
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
@@ -86,14 +86,14 @@ def _choices(option: str, given: Iterable[str], allowed: Collection[str]) -> lis
 
 
 def _print(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
-    from splitbrain.harness.report.runs import COLUMNS, cells, count_line
+    from splitbrain.harness.report.run_listing import COLUMNS, cells, count_line
 
     terminal.table(COLUMNS, [cells(row) for row in rows], whole=["run"])
     terminal.lines([count_line(counts, len(rows))])
 
 
 def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
-    from splitbrain.harness import untrusted
+    from splitbrain.harness import untrusted_files
     from splitbrain.harness.campaign.audit import Summary, audit
     from splitbrain.harness.campaign.find import campaigns, find
     from splitbrain.harness.escape import lines, short
@@ -107,8 +107,8 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
         again = found.definition().resume_command(found.path)
         raise UsageError(f"{found.path}: it has not ended yet; continue it with {again}")
     if terminal.json:
-        terminal.document(untrusted.load(found.summary, Summary))
+        terminal.document(untrusted_files.load(found.summary, Summary))
     else:
-        terminal.lines(lines(untrusted.read(found.report).decode(errors="replace")))
+        terminal.lines(lines(untrusted_files.read(found.report).decode(errors="replace")))
     for line in state.planned.missing:
         terminal.say(f"missing: {short(line)}")

@@ -16,14 +16,14 @@ from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.one_run import enter_namespace, heal_before
+from splitbrain.harness.commands.run_common import enter_namespace, heal_before
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.compose import ignore_proxies
-from splitbrain.harness.run.trial.trial import Finding, Outcome, run_trial
+from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_trial
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import define
@@ -56,7 +56,7 @@ def try_command(
     environment = _environment(options["env"], SYSTEMS.find(system).image is not None)
     given = Options(**{**options, "env": environment, "system": system, "nemesis": "none", "concurrency": _CLIENTS})
     test = define(given, seed=1)
-    choose.require_possible(test)
+    choose_environment.require_possible(test)
     terminal = Terminal(json)
     heal_before(terminal)
     enter_namespace(environment)
@@ -73,7 +73,9 @@ def try_command(
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
         adapter = kind(tuning=kind.parse_tuning(test.tuning))
-        found = run_trial(test, choose.make(test, adapter, directory.path, terminal.say), adapter, directory, tell)
+        found = run_trial(
+            test, choose_environment.make(test, adapter, directory.path, terminal.say), adapter, directory, tell
+        )
     code = _code(found)
     if json:
         terminal.document({"system": kind.name, "right": code == exit_codes.VALID, "steps": found})
@@ -89,9 +91,9 @@ def _environment(name: str, has_image: bool) -> str:
     if name == SimEnvironment.name:
         raise UsageError("--env sim: a trial needs real nodes; use local or docker")
     if name != AUTO:
-        return choose.choose(name)[0]
+        return choose_environment.choose(name)[0]
     candidates = ("docker", "local") if has_image else ("local", "docker")
-    reasons = {one: choose.unavailable(ENVIRONMENTS[one]) for one in candidates}
+    reasons = {one: choose_environment.unavailable(ENVIRONMENTS[one]) for one in candidates}
     for one, reason in reasons.items():
         if reason is None:
             return one

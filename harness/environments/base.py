@@ -24,13 +24,13 @@ from typing import Any, ClassVar, Protocol, TypeVar
 import msgspec
 
 from splitbrain.harness.agent.measurements import Ending, Listener, Measurement
-from splitbrain.harness.agent.traffic import Traffic
+from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.digest import Digest
+from splitbrain.harness.environments.fault_settings import Capability as Capability
+from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
+from splitbrain.harness.environments.fault_settings import DiskSetting as DiskSetting
+from splitbrain.harness.environments.fault_settings import PacketFilter as PacketFilter
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.environments.settings import Capability as Capability
-from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
-from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
-from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
 from splitbrain.harness.errors import EnvironmentFailure
 
 Node = str

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import ClassVar
 
 from splitbrain.harness.environments import namespace
+from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
-from splitbrain.harness.environments.agents import AgentEnvironment
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.concurrency import all_of, in_thread, run_program
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.node_networks import NodeNetworks
-from splitbrain.harness.environments.scratch import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from splitbrain.harness.nemesis.clients import ClientsFault
-from splitbrain.harness.nemesis.clock import ClockFault
-from splitbrain.harness.nemesis.disk import DiskFault
-from splitbrain.harness.nemesis.events import EventFault
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.kill import KillFault
-from splitbrain.harness.nemesis.membership import MembershipFault
-from splitbrain.harness.nemesis.memory import MemoryFault
-from splitbrain.harness.nemesis.packets import PacketsFault
-from splitbrain.harness.nemesis.partition import PartitionFault
-from splitbrain.harness.nemesis.pause import PauseFault
-from splitbrain.harness.nemesis.restart import RestartFault
-from splitbrain.harness.nemesis.slow import SlowFault
-from splitbrain.harness.nemesis.transfer import TransferFault
+from splitbrain.harness.nemesis.faults.client_partition import ClientsFault
+from splitbrain.harness.nemesis.faults.clock import ClockFault
+from splitbrain.harness.nemesis.faults.disk import DiskFault
+from splitbrain.harness.nemesis.faults.events import EventFault
+from splitbrain.harness.nemesis.faults.kill import KillFault
+from splitbrain.harness.nemesis.faults.leader_transfer import TransferFault
+from splitbrain.harness.nemesis.faults.membership import MembershipFault
+from splitbrain.harness.nemesis.faults.memory import MemoryFault
+from splitbrain.harness.nemesis.faults.packets import PacketsFault
+from splitbrain.harness.nemesis.faults.partition import PartitionFault
+from splitbrain.harness.nemesis.faults.pause import PauseFault
+from splitbrain.harness.nemesis.faults.restart import RestartFault
+from splitbrain.harness.nemesis.faults.slow import SlowFault
 
 _KINDS = (
     PartitionFault,

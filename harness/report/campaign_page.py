@@ -14,12 +14,12 @@ from splitbrain.harness.campaign.compare import compare, repeated_tests
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, decide
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import shell
-from splitbrain.harness.report.campaign import sentence
+from splitbrain.harness.report.campaign_history import Night, since
+from splitbrain.harness.report.campaign_text import sentence
 from splitbrain.harness.report.html import Table, commands, document, rows_of, section, table, text
 from splitbrain.harness.report.matrix import label, marks, matrix, trend, varied_axes
-from splitbrain.harness.report.night import Night, since
-from splitbrain.harness.report.shrunk import shrunk_lines
-from splitbrain.harness.run.shrink.summary import SHRUNK
+from splitbrain.harness.report.shrink_text import shrunk_lines
+from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 
 _SLOWEST = 5

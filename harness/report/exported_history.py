@@ -16,7 +16,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.values import thaw
 from splitbrain.checkers.models import Model, ModelError
-from splitbrain.checkers.models.guard import BuiltInStep
+from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import Verdict, Violation
 
 

@@ -9,7 +9,7 @@ from splitbrain.harness.campaign.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.campaign import tested
+from splitbrain.harness.report.campaign_text import tested
 
 
 def gate_report(

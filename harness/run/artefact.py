@@ -14,17 +14,18 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from splitbrain.checkers.formats import jsonl, open_binary
+from splitbrain.checkers.formats import jsonl
+from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.script import Schedule, recorded
+from splitbrain.harness.nemesis.explicit_schedule import Schedule, recorded
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature, signature_of
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted import BadRecord, Integer, NotOfThatShape
+from splitbrain.harness.untrusted_files import BadRecord, Integer, NotOfThatShape
 from splitbrain.harness.version import VERSION
 
 FORMAT = 2
@@ -94,7 +95,7 @@ def read_artefact(path: Path) -> Artefact:
         path = run.artefact
     content = _content(path, named=run is None)
     try:
-        head = untrusted.decode(path, content, _Head)
+        head = untrusted_files.decode(path, content, _Head)
     except BadRecord as error:
         raise UsageError(f"{path}: not an artefact: {error.reason}; {_HINT}") from error
     if not 1 <= head.format <= FORMAT:
@@ -119,7 +120,7 @@ def _of_run(run: RunDirectory) -> Artefact:
     content = _content(run.definition)
     test = _renamed(_decoded(run.definition, content, Test), content)
     results = _decoded(run.results, _content(run.results), Results, test.version) if run.results.exists() else None
-    untrusted.require_file(run.history)
+    untrusted_files.require_file(run.history)
     with open_binary(run.history) as lines:
         events = [event for _, event in jsonl.events(lines, str(run.history), "drop")]
     return artefact_of(test, results, events)
@@ -133,14 +134,14 @@ def _renamed(test: Test, content: bytes) -> Test:
 def _content(path: Path, named: bool = False) -> bytes:
     """Return the content of a file; only one that the user `named` may be a symbolic link."""
     try:
-        return untrusted.read(path, follow=named)
+        return untrusted_files.read(path, follow=named)
     except BadRecord as error:
         raise UsageError(f"{error}; {_HINT}") from error
 
 
 def _decoded(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
     try:
-        return untrusted.decode(path, content, kind)
+        return untrusted_files.decode(path, content, kind)
     except NotOfThatShape as error:
         made_by = f"made by splitbrain {short(version, 40)}, " if version else ""
         raise OtherVersion(f"{path}: {made_by}which splitbrain {VERSION} cannot read: {error.reason}") from error

@@ -10,7 +10,7 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
-from splitbrain.harness.run import choose
+from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
@@ -38,7 +38,7 @@ def run_test(
     if test.tuning == RANDOM_TUNING:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = kind(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
-    environment = choose.make(test, system, directory.path, say)
+    environment = choose_environment.make(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)
 

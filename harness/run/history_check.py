@@ -9,14 +9,14 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from splitbrain.checkers.anomalies.legacy_rule import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
-from splitbrain.checkers.explain.counterexample import counterexample
-from splitbrain.checkers.explain.legacy_rule import legacy_rule
 from splitbrain.checkers.history import NEMESIS, Event, History
+from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.check import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation import Told
 from splitbrain.harness.signature import Identity, plain_words, without_details
 from splitbrain.harness.store import HISTORY
@@ -95,7 +95,7 @@ def _find_failures(result: Result, history: History, search: _Search) -> Iterato
 
 
 def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bool]:
-    from splitbrain.checkers.linearizable.all_violations import find_all_violations  # valid runs do not need it
+    from splitbrain.checkers.anomalies.find_all import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
     # The reason may say how few keys the workload's check has looked at, which is no longer true.
@@ -104,7 +104,7 @@ def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bo
 
 
 def _find_anomalies(result: Result, history: History, search: _Search) -> tuple[list[Failure], bool]:
-    from splitbrain.checkers.linearizable.transaction_losses import find_lost_writes
+    from splitbrain.checkers.anomalies.lost_transaction_writes import find_lost_writes
 
     isolation = result.isolation
     assert isolation is not None, "the result is about transactions"

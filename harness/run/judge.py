@@ -14,16 +14,16 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.raft.invariants import check_invariants
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.catalogue.spellings import Spellings
+from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.environments.base import Node, Origin
+from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
 from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
-from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.specs import is_skipped
-from splitbrain.harness.run.check import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.client_errors import ErrorShare, error_shares
-from splitbrain.harness.run.exits import Exit, unexplained
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.oversight import never_served, served_before
+from splitbrain.harness.run.monitor import never_served, served_before
+from splitbrain.harness.run.node_exits import Exit, unexplained
 from splitbrain.harness.run.stalls import first_stall
 from splitbrain.harness.run.violation import (
     Standstill,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import NODE_FILES, save
-from splitbrain.harness.untrusted import is_text
+from splitbrain.harness.untrusted_files import is_text
 
 
 def list_node_files(run: Path, nodes: Iterable[str]) -> list[str]:

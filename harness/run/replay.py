@@ -16,7 +16,7 @@ from typing import BinaryIO
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.bound import upper_bound
+from splitbrain.harness.confidence import upper_bound
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
@@ -25,7 +25,7 @@ from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test, with_schedule
-from splitbrain.harness.untrusted import BadRecord, require_file
+from splitbrain.harness.untrusted_files import BadRecord, require_file
 from splitbrain.harness.version import VERSION
 
 GOOD, BAD, CANNOT_TELL = 0, 1, 125

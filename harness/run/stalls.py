@@ -14,8 +14,8 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.nemesis.record import recorded_faults
+from splitbrain.harness.systems.cas_objects import CONTENDED
 from splitbrain.harness.systems.client import is_answer
-from splitbrain.harness.systems.recipes import CONTENDED
 
 _LONGEST_GAP_NS = 1_500_000_000
 """No more than this counts between two failures: nobody may have tried, or the harness itself stood still."""

@@ -18,12 +18,12 @@ import msgspec
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.facts import SavedResults, SavedTest, converted, read_results, read_test
+from splitbrain.harness.catalogue.saved_run import SavedResults, SavedTest, converted, read_results, read_test
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.untrusted import LARGEST, BadRecord, Integer, node_files, require_file
+from splitbrain.harness.untrusted_files import LARGEST, BadRecord, Integer, node_files, require_file
 
 _MOST_OPERATIONS = 24
 _MOST_CONTEXT = 20

@@ -15,7 +15,7 @@ from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
 from splitbrain.harness.agent.measurements import Ending
-from splitbrain.harness.run.exits import Exit
+from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import Stall
 from splitbrain.harness.signature import Identity, without_details
 from splitbrain.harness.systems.base import Problem

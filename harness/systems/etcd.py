@@ -12,10 +12,10 @@ from typing import ClassVar, TypeVar
 from msgspec import Struct, field, json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems import recipes, transactions
+from splitbrain.harness.systems import cas_objects, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
-from splitbrain.harness.systems.stored import decode_stored
+from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
 _PROMISES = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
@@ -27,7 +27,7 @@ class Etcd(System):
     """The system `etcd`. A serializable read is answered by the node itself, which may be behind."""
 
     about = "the key-value store of Kubernetes"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS, *transactions.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS, *transactions.WORKLOADS)
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("linearizable", "serializable"),

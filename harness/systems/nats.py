@@ -14,10 +14,10 @@ from msgspec import Struct, json
 
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.systems import recipes
+from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
-from splitbrain.harness.systems.stored import decode_stored
+from splitbrain.harness.systems.stored_values import decode_stored
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection
@@ -49,7 +49,7 @@ class Nats(System):
     """The system `nats`."""
 
     about = "buckets of NATS JetStream"
-    workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *recipes.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS)
     settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("leader", "direct")}
     packages: ClassVar[Sequence[str]] = ("nats-server",)
     libraries: ClassVar[Sequence[str]] = ("nats",)
@@ -132,7 +132,7 @@ class NatsClient:
         from nats.js.errors import KeyWrongLastSequenceError
 
         bucket = await self._bucket()
-        for _ in range(recipes.ATTEMPTS):
+        for _ in range(cas_objects.ATTEMPTS):
             raw, revision = await self._find(key)
             if raw != json.encode(old):
                 return Mismatch(decode_stored(raw))

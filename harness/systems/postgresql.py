@@ -13,10 +13,10 @@ from typing import ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems import recipes, transactions
+from splitbrain.harness.systems import cas_objects, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
-from splitbrain.harness.systems.stored import decode_stored
+from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
 _ROLES = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
@@ -61,7 +61,7 @@ class PostgreSQL(System):
     """The system `postgresql`. The first node is the primary."""
 
     about = "a primary with streaming standbys"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS, *transactions.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS, *transactions.WORKLOADS)
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("primary", "standby"), "isolation": tuple(_PROMISES)}
     packages: ClassVar[Sequence[str]] = ("postgresql",)

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.cas_objects import ATTEMPTS, CONTENDED
 from splitbrain.harness.systems.client import Definite
-from splitbrain.harness.systems.recipes import ATTEMPTS, CONTENDED
 
 Steps = Sequence[Sequence[object]]
 _NAMES = "accounts"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.cas_objects import appended
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.recipes import appended
-from splitbrain.harness.systems.stored import decode_stored
+from splitbrain.harness.systems.stored_values import decode_stored
 
 WORKLOADS = ("list-append", "rw-register")
 Steps = Sequence[Sequence[Any]]

@@ -17,10 +17,10 @@ from typing import Any, ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems import recipes
+from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
-from splitbrain.harness.systems.stored import decode_stored
+from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
 _ASK_S = 0.1
@@ -43,7 +43,7 @@ class ZooKeeper(System):
     """The system `zookeeper`. A local read is answered by the server itself, which may be behind."""
 
     about = "the coordination service of Kafka, HBase and others"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *recipes.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS)
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("sync", "local"), "rejoin": ("diff", "snapshot")}
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
@@ -121,7 +121,7 @@ class ZooKeeperClient:
         return written
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
-        for _ in range(recipes.ATTEMPTS):
+        for _ in range(cas_objects.ATTEMPTS):
             raw, version = self._get(key)
             if raw != json.encode(old):
                 return Mismatch(decode_stored(raw), version)

@@ -6,7 +6,7 @@ If the session is killed, or exits without a word as with pytest-timeout, the ru
 import runpy
 import sys
 
-from splitbrain.harness.campaign.starter import end_with
+from splitbrain.harness.campaign.forkserver import end_with
 
 if __name__ == "__main__":
     end_with(int(sys.argv.pop(1)))

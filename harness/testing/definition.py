@@ -8,7 +8,7 @@ import msgspec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.scheduled import Operations, ScheduledOperation
-from splitbrain.harness.nemesis.script import FaultWindow, Schedule
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.test import Test, define
 

@@ -31,7 +31,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import Event, EventType, History, HistoryError, Key
-from splitbrain.checkers.history.wording import LOOKS, UPDATES, one_line
+from splitbrain.checkers.history.display import LOOKS, UPDATES, one_line
 from splitbrain.harness.systems.client import Definite, Mismatch, Versioned
 
 Function = TypeVar("Function", bound=Callable[..., Any])

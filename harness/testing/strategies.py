@@ -25,8 +25,8 @@ from msgspec import UNSET
 from splitbrain.checkers.history import Operation, Status
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.script import FaultWindow
 
 _MS_NS = 1_000_000
 _DRAWS = 8

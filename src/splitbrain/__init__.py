@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from splitbrain import models as models
     from splitbrain import strategies as strategies
     from splitbrain.checkers.budget import Budget as Budget
-    from splitbrain.checkers.fates import unfinished as unfinished
     from splitbrain.checkers.history import Event as Event
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizable import check as check
+    from splitbrain.checkers.linearizability.check import check as check
+    from splitbrain.checkers.linearizability.indeterminate import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
     from splitbrain.checkers.models import Model as Model
@@ -41,14 +41,14 @@ if TYPE_CHECKING:
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.interpreter import Completion as Completion
     from splitbrain.harness.generator.scheduled import ScheduledOperation as ScheduledOperation
-    from splitbrain.harness.nemesis.script import FaultWindow as FaultWindow
+    from splitbrain.harness.nemesis.explicit_schedule import FaultWindow as FaultWindow
     from splitbrain.harness.systems.base import NodeStatus as NodeStatus
     from splitbrain.harness.systems.base import System as System
     from splitbrain.harness.systems.client import Definite as Definite
     from splitbrain.harness.systems.client import Indefinite as Indefinite
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
-    from splitbrain.harness.testing.linearizable import assert_linearizable as assert_linearizable
+    from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
     from splitbrain.harness.testing.recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
     from splitbrain.harness.testing.run import simulate as simulate
@@ -59,9 +59,9 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "checkers.budget": ("Budget",),
-    "checkers.fates": ("unfinished",),
+    "checkers.linearizability.indeterminate": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
-    "checkers.linearizable": ("check",),
+    "checkers.linearizability.check": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
     "checkers.result": ("Result", "Verdict", "Violation"),
@@ -69,10 +69,10 @@ _MODULES = {
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
     "harness.generator.scheduled": ("ScheduledOperation",),
-    "harness.nemesis.script": ("FaultWindow",),
+    "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
-    "harness.testing.linearizable": ("assert_linearizable",),
+    "harness.testing.assertions": ("assert_linearizable",),
     "harness.testing.recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),
     "harness.version": ("__version__",),

@@ -1,18 +1,15 @@
-"""Makes `checker_oracle` importable, finds the corpus of public histories, and has the loops in both ways to run."""
+"""Fixtures for the corpus of public histories, and for running kernels both interpreted and compiled."""
 
 import os
-import sys
 from pathlib import Path
 
 import pytest
 
 from splitbrain.checkers import Budget, History, Operation, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.engines import decide
-from splitbrain.checkers.loops import Loops
-from splitbrain.checkers.loops.compiled import compiled, interpreted
-
-sys.path.insert(0, str(Path(__file__).parent))
+from splitbrain.checkers.jit.backend import Loops
+from splitbrain.checkers.jit.loader import compiled, interpreted
+from splitbrain.checkers.linearizability.dispatch import decide
 
 
 @pytest.fixture(scope="session")

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from ground import EVERYWHERE, GROUNDS, NODES, Ground
 from splitbrain.harness.environments.base import Node
-from ssh_ground import SshGround
-from sshd import Machine, container_machines, have_rules, namespace_machines, no_namespaces
-from stage import Stage
+from support.environment_setup import EVERYWHERE, GROUNDS, NODES, Ground
+from support.scenario_cluster import Stage
+from support.ssh_setup import SshGround
+from support.sshd import Machine, container_machines, have_rules, namespace_machines, no_namespaces
 
 Scenario = Callable[[Stage], Awaitable[None]]
 Machines = Mapping[Node, Machine]

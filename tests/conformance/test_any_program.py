@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gossip import Gossip, heard_by
-from ground import NODES, REAL, RealGround
 from splitbrain.harness.environments.base import Grudge
-from stage import Stage, isolated
+from support.environment_setup import NODES, REAL, RealGround
+from support.gossip import Gossip, heard_by
+from support.scenario_cluster import Stage, isolated
 
 
 @pytest.mark.parametrize("ground", REAL, indirect=True)

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ground import EVERYWHERE, NODES
 from splitbrain.harness.environments.base import ClockSetting, Node
-from stage import Stage
+from support.environment_setup import EVERYWHERE, NODES
+from support.scenario_cluster import Stage
 
 Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 

@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ground import FOR_AGENTS, NODES
 from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
-from splitbrain.harness.agent.traffic import Traffic
+from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Pair
 from splitbrain.harness.errors import EnvironmentFailure
-from stage import Stage, isolated
+from support.environment_setup import FOR_AGENTS, NODES
+from support.scenario_cluster import Stage, isolated
 
 pytestmark = pytest.mark.parametrize("ground", FOR_AGENTS, indirect=True)
 

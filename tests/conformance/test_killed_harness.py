@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-import stopping
-from leftovers import on_engine, processes_naming, things_labelled
 from splitbrain.harness.environments import namespace
-from sweeps import sweep
-from waiting import eventually
+from support import stoppable_harness
+from support.leftovers import on_engine, processes_naming, things_labelled
+from support.sweeps import sweep
+from support.waiting import eventually
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -37,7 +37,7 @@ FAULT_AT = {
     "before-strike": "disk:full:one",
 }
 """A fault for each step, because each leaves different things; first the one that leaves most."""
-assert set(FAULT_AT) == set(stopping.STEPS)
+assert set(FAULT_AT) == set(stoppable_harness.STEPS)
 
 
 def rules() -> list[str]:
@@ -77,7 +77,16 @@ def splitbrain(*words: str, state: Path) -> subprocess.CompletedProcess[str]:
 
 def killed_at(step: str, environment: str, directory: Path) -> int:
     """Kill a harness at that step, and return its pid."""
-    words = [sys.executable, "-P", stopping.__file__, step, str(directory / "stopped"), "run", "--env", environment]
+    words = [
+        sys.executable,
+        "-P",
+        stoppable_harness.__file__,
+        step,
+        str(directory / "stopped"),
+        "run",
+        "--env",
+        environment,
+    ]
     words += ["--nodes", "3", "--nemesis", FAULT_AT[step], "--interval", "1", "--time-limit", "600", "--seed", "1"]
     words += ["--store", str(directory / "store")]
     variables = {**os.environ, "SPLITBRAIN_STATE": str(directory / "state")}

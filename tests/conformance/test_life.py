@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ground import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
 from splitbrain.harness.environments.base import CallFailed, Capability, ConnectFailed
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.raft import Raft
-from stage import STATUS, Fields, Stage, ask
+from support.environment_setup import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
+from support.scenario_cluster import STATUS, Fields, Stage, ask
 
 pytestmark = pytest.mark.parametrize("ground", [*EVERYWHERE, SSH_CONTAINERS], indirect=True)
 

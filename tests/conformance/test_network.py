@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from ground import NODES
 from splitbrain.harness.environments.base import CallFailed, Grudge, Node
-from stage import READ, Stage, isolated
+from support.environment_setup import NODES
+from support.scenario_cluster import READ, Stage, isolated
 
 Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 

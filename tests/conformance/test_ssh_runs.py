@@ -19,11 +19,12 @@ from random import Random
 
 import pytest
 
-from ground import NODES
-from kill_sweep import LATEST_S, on_machines
-from real_runs import assert_correct_under_faults
 from splitbrain.harness.environments.base import Node
-from sshd import (
+from support.environment_setup import NODES
+from support.kill_sweep import LATEST_S, on_machines
+from support.machine_state import difference, look
+from support.real_runs import assert_correct_under_faults
+from support.sshd import (
     Machine,
     cut_sessions,
     from_outside,
@@ -33,8 +34,7 @@ from sshd import (
     stop_server,
     unreachable,
 )
-from traces import difference, look
-from waiting import eventually
+from support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.usefixtures("own_home")]
 

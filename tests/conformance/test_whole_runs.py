@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from leftovers import processes_naming, things_labelled
 from splitbrain.harness.environments import namespace
-from waiting import eventually
+from support.leftovers import processes_naming, things_labelled
+from support.waiting import eventually
 
 DEADLINE_S = 240.0
 POLL_S = 0.05

@@ -1,85 +1,62 @@
-"""A schedule without a cluster: generators are driven by the interpreter alone, on a clock that is a number."""
+"""Fixtures for catalogue rows, the command line, shared campaigns, and generators on a fake clock."""
 
 from __future__ import annotations
 
-import heapq
+import shutil
 from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import redirect_stderr, redirect_stdout
+from io import StringIO
+from pathlib import Path
 from random import Random
 
 import pytest
 
-from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.generator import Generator, Later, Thread, thread_of
-from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter, Wait
-
-MS = 1_000_000
-End = Callable[[Event], Completion]
+from splitbrain.harness.cli import call
+from support.campaigns import Rows, the_campaign
+from support.generator_schedule import Schedule, random_streams, simulate_generator
 
 
-def random_streams(seed: int) -> dict[str, Random]:
-    return {name: Random(f"{seed}/{name}") for name in ("generator", "clients", NEMESIS, "targets")}
+@pytest.fixture
+def rows() -> Rows:
+    return Rows()
 
 
-@dataclass(frozen=True)
-class Schedule:
-    """What happened: every event, in order, and which of them are invocations, with the thread of each."""
+@pytest.fixture
+def splitbrain(tmp_path, monkeypatch, capfd) -> Callable[..., tuple[int, str, str]]:
+    """Return a function that runs a command in an empty directory and returns (exit code, stdout, stderr)."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
 
-    events: list[Event]
-    invocations: list[tuple[Event, Thread]]
-    ended_ms: int
+    def splitbrain(*words: object) -> tuple[int, str, str]:
+        code = call([str(word) for word in words])
+        return code, *capfd.readouterr()
 
-    def times_ms(self) -> list[int]:
-        return [event.time // MS for event, _ in self.invocations]
-
-    def fs(self) -> list[str]:
-        return [event.f for event, _ in self.invocations]
-
-    def threads(self) -> list[Thread]:
-        return [thread for _, thread in self.invocations]
-
-    def keys(self) -> list[object]:
-        return [event.key for event, _ in self.invocations]
-
-    def brief(self) -> list[tuple[int, Thread, str]]:
-        return [(event.time // MS, thread, event.f) for event, thread in self.invocations]
+    return splitbrain
 
 
-def _ok(event: Event) -> Completion:
-    return Completion("ok")
+@pytest.fixture(scope="session")
+def shared_store(tmp_path_factory) -> Callable[..., Path]:
+    """Return a function that returns a store with one campaign, which is run once per session. Do not change it."""
+    stores: dict[tuple[str, ...], Path] = {}
+
+    def shared_store(*options: str) -> Path:
+        if options not in stores:
+            stores[options] = tmp_path_factory.mktemp("shared") / "store"
+            with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
+                call(["campaign", *options, "--store", str(stores[options])])
+        return stores[options]
+
+    return shared_store
 
 
-def _simulate(
-    generator: Generator,
-    *,
-    workers: int = 3,
-    latency_ms: int | Callable[[Event], int] = 10,
-    end: End = _ok,
-    seed: int = 0,
-    limit: int = 2000,
-) -> Schedule:
-    latency = latency_ms if callable(latency_ms) else lambda event: latency_ms
-    interpreter = Interpreter(workers, random_streams(seed))
-    interpreter.begin(generator)
-    now_ns, events, invocations = 0, [], []
-    flying: list[tuple[int, int, Event]] = []
-    while len(invocations) < limit:
-        decision = interpreter.next(now_ns)
-        if isinstance(decision, Event):
-            events.append(decision)
-            invocations.append((decision, thread_of(decision, workers)))
-            heapq.heappush(flying, (now_ns + latency(decision) * MS, decision.index, decision))
-        elif isinstance(decision, Done):
-            assert not flying, "done with operations in flight"
-            break
-        elif isinstance(decision, Later) and (not flying or decision.time_ns < flying[0][0]):
-            now_ns = decision.time_ns
-        else:
-            assert isinstance(decision, Later | Wait)
-            assert flying, "waits for an event, but nothing is in flight"
-            now_ns, _, event = heapq.heappop(flying)
-            events.append(interpreter.complete(event, end(event), now_ns))
-    return Schedule(events, invocations, now_ns // MS)
+@pytest.fixture
+def campaign_of(shared_store, tmp_path) -> Callable[..., Path]:
+    """Return a function that returns a campaign with these options, copied into the store of the test."""
+
+    def campaign_of(*options: str) -> Path:
+        return the_campaign(Path(shutil.copytree(shared_store(*options), tmp_path / "store", symlinks=True)))
+
+    return campaign_of
 
 
 @pytest.fixture(scope="session")
@@ -88,7 +65,7 @@ def simulate() -> Callable[..., Schedule]:
 
     It stops after `limit` invocations, for generators without end. Fails if the generator would wait for ever.
     """
-    return _simulate
+    return simulate_generator
 
 
 @pytest.fixture(scope="session")

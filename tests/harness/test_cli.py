@@ -17,14 +17,15 @@ from splitbrain.checkers import formats
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.ledger import FileLedger, LedgerRun
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.nemesis.targets import MEANING
 from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.undo_log import FileLedger, LedgerRun
 from splitbrain.harness.version import VERSION
-from sweeps import sweep
-from waiting import eventually
+from support import ROOT
+from support.sweeps import sweep
+from support.waiting import eventually
 
 SIM = ("run", "--env", "sim", "--time-limit", "2", "--nodes", "3", "--interval", "1", "--seed", "1")
 DEADLINE_S = 60.0
@@ -47,7 +48,7 @@ def test_the_version_is_told(splitbrain):
 
 
 def test_the_version_of_a_checkout_names_its_commit():
-    root = Path(__file__).parents[2]
+    root = ROOT
     if not (root / ".git").exists():
         pytest.skip("not a checkout of git")
     asked = subprocess.run(

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.agent.node import ending
-from splitbrain.harness.run.exits import Exit
+from splitbrain.harness.agent.process_tree import ending
 from splitbrain.harness.run.judge import Findings, judge
+from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation import crashed
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System

@@ -9,15 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.checkers import History, Operation, check
-from splitbrain.checkers.explain.counterexample import counterexample
-from splitbrain.checkers.history import Event, wording
-from splitbrain.checkers.raft.findings import Finding
+from splitbrain.checkers.history import Event, display
+from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
+from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurements import Ending
-from splitbrain.harness.run.check import Check, Failure, failed_check
-from splitbrain.harness.run.exits import Exit
+from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.printed_results import printed_identity
+from splitbrain.harness.run.legacy_violations import printed_identity
+from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation import crashed, unhealthy, unserved, unserved_meanwhile
 from splitbrain.harness.signature import (
     Identity,
@@ -224,8 +224,8 @@ def test_no_signature_depends_on_what_is_printed(monkeypatch, model, operations,
     assert found(*operations, model=model) == signature
     monkeypatch.setattr(Operation, "__str__", lambda self: "an operation")
     monkeypatch.setattr(Violation, "table", lambda self: "a window")
-    monkeypatch.setattr(wording, "shown", lambda value, depth=0: "a value")
-    monkeypatch.setattr("splitbrain.checkers.explain._sentence", lambda *_: "it cannot be")
+    monkeypatch.setattr(display, "shown", lambda value, depth=0: "a value")
+    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.find._sentence", lambda *_: "it cannot be")
     assert found(*operations, model=model) == signature
 
 

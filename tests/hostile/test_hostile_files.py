@@ -22,7 +22,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness import ledger
+from splitbrain.harness import undo_log
 from splitbrain.harness.campaign.audit import Summary
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import Definition
@@ -32,8 +32,9 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.run.artefact import Artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.test import Test
+from support import SUPPORT
 
-WORKER = Path(__file__).with_name("worker.py")
+WORKER = SUPPORT / "hostile_worker.py"
 EVERYTHING = os.environ.get("SPLITBRAIN_HOSTILE") == "all"
 FEW = 3
 
@@ -112,9 +113,9 @@ def template(tmp_path_factory) -> Path:
     host = {"token": "0a1b2c3d", "host": {"node": "n1", "host": "10.0.0.1"}}
     access = {"identity": None, "known_hosts": None, "accept_unknown_hosts": False}
     lines = [
-        ledger.LedgerRun("ssh", "store/x", {"hosts": [host], "access": access}),
-        ledger.FaultEntry(1, "kill", "n1", {"nodes": ["n1"]}),
-        ledger.Strike(1),
+        undo_log.LedgerRun("ssh", "store/x", {"hosts": [host], "access": access}),
+        undo_log.FaultEntry(1, "kill", "n1", {"nodes": ["n1"]}),
+        undo_log.Strike(1),
     ]
     path = root / "state" / "ledger" / "ssh-1.jsonl"
     path.write_bytes(b"".join(msgspec.json.encode(line) + b"\n" for line in lines))
@@ -151,7 +152,7 @@ KINDS = {
     "test": ("store/run/1/test.json", Test, RUN_COMMANDS),
     "artefact": ("store/run/1/artefact.json", Artefact, RUN_COMMANDS),
     "history": ("store/run/1/history.jsonl", Event, RUN_COMMANDS),
-    "ledger": ("state/ledger/ssh-1.jsonl", ledger.LedgerRun, [["heal"]]),
+    "ledger": ("state/ledger/ssh-1.jsonl", undo_log.LedgerRun, [["heal"]]),
     "baseline": (
         "store/baseline.json",
         Baseline,

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from real_servers import Servers, stopping
 from splitbrain.raft_impl.core import CoreConfig, RaftCore
 from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.node import Node, NodeConfig
@@ -14,6 +13,7 @@ from splitbrain.raft_impl.ready import Ready
 from splitbrain.raft_impl.storage.memory import MemoryFiles
 from splitbrain.raft_impl.trace import TraceClock, TraceRecord
 from splitbrain.raft_impl.types import Entry, HardState, Message, Reply, Request
+from support.raft_servers import Servers, stopping
 
 Envelope = tuple[str, str, Message]
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from elected import kinds, lead
 from splitbrain.raft_impl.types import (
     AppendEntries,
     AppendReply,
@@ -14,6 +13,7 @@ from splitbrain.raft_impl.types import (
     RequestVote,
     VoteReply,
 )
+from support.elected_cores import kinds, lead
 
 REQUESTS_OF_TERM_3 = [
     AppendEntries(3, 0, 0, (), 0),

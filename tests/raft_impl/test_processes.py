@@ -9,11 +9,11 @@ import time
 import msgspec
 import pytest
 
-from real_servers import DEADLINE_S, leader_of, read, write
 from splitbrain.raft_impl.__main__ import main
 from splitbrain.raft_impl.client import OperationFailedError
 from splitbrain.raft_impl.codec import frame
-from waiting import eventually
+from support.raft_servers import DEADLINE_S, leader_of, read, write
+from support.waiting import eventually
 
 
 async def exchange(address, *requests):

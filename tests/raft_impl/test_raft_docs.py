@@ -10,8 +10,9 @@ import pytest
 
 from splitbrain.raft_impl.errors import ERRORS
 from splitbrain.raft_impl.types import Reply, Request, Status
+from support import ROOT
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "raft.md"
+DOCUMENT = ROOT / "docs" / "raft.md"
 
 
 @pytest.fixture(scope="module")

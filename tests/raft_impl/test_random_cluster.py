@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.raft.invariants import check_invariants
-from sweeps import sweep
+from support.sweeps import sweep
 
 ACTIONS = {"deliver": 560, "tick": 160, "request": 60, "sync": 200, "crash": 3, "start": 8, "cut": 3, "heal": 4}
 OPERATOR = {"change": 3, "transfer": 2}
@@ -181,7 +181,7 @@ def test_the_same_seed_gives_the_same_trace_in_any_process():
     runs = [
         subprocess.run(
             [sys.executable, "-c", DIGEST, *files],
-            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{here.parent}:{here}"},
+            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(here.parent)},
             capture_output=True,
             text=True,
             timeout=60,

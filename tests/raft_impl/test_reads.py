@@ -2,8 +2,8 @@
 
 import pytest
 
-from elected import kinds, lead
 from splitbrain.raft_impl.types import AppendReply, HeartbeatReply, RequestVote
+from support.elected_cores import kinds, lead
 
 
 class TestReadIndex:

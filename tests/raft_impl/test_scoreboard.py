@@ -3,13 +3,13 @@
 import json
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from splitbrain.raft_impl.mutants import MUTANTS
+from support import ROOT
 
-SCOREBOARD = Path(__file__).parents[2] / "benchmarks" / "mutants.py"
+SCOREBOARD = ROOT / "benchmarks" / "mutants.py"
 PATCHES = sorted(SCOREBOARD.with_name("patches").glob("*.patch"))
 SAMPLE = {"E13": "recovery", "E6": "invariants", "D7": "invariants", "S9": "invariants", "C1": "linearizable"}
 """Bugs that take little to show, and a check that finds each."""

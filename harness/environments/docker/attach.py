@@ -17,15 +17,15 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from splitbrain.harness.environments.agents import PREFIX
+from splitbrain.harness.environments.agent_environment import PREFIX
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.concurrency import all_of
-from splitbrain.harness.environments.docker import containers, engine, neighbours, programs
+from splitbrain.harness.environments.docker import container_control, containers, engine, sidecar
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import node_image
-from splitbrain.harness.environments.docker.whole import WholeContainers
+from splitbrain.harness.environments.docker.unmodified_image import WholeContainers
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
@@ -57,7 +57,7 @@ class AttachEnvironment(WholeContainers):
         if (reason := await asyncio.to_thread(self.unavailable)) is not None:
             raise UsageError(reason)
         await all_of(map(self._require_unused, self.nodes))
-        looks = await all_of(self._do("look at", node, neighbours.look) for node in self.nodes)
+        looks = await all_of(self._do("look at", node, sidecar.look) for node in self.nodes)
         found = dict(zip(self.nodes, looks, strict=True))
         network = _shared_network(found)
         for node, neighbour in found.items():
@@ -72,13 +72,13 @@ class AttachEnvironment(WholeContainers):
 
     async def _require_unused(self, node: Node) -> None:
         """Raise `UsageError` if another run uses the container: each would see, and undo, the faults of the other."""
-        if others := await self._do("look at", node, partial(neighbours.other_agents, agent=self._container(node))):
+        if others := await self._do("look at", node, partial(sidecar.other_agents, agent=self._container(node))):
             raise UsageError(
                 f"--hosts: the container {self._hosts[node]} is in use by another run, whose agent is {others[0]}: "
                 "wait for its end, or run `splitbrain heal` if it was killed"
             )
 
-    async def _reach(self, node: Node, neighbour: neighbours.Neighbour) -> None:
+    async def _reach(self, node: Node, neighbour: sidecar.Neighbour) -> None:
         """Find out how the harness reaches the service: at the container's address, or at a published port."""
         own = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
@@ -97,7 +97,7 @@ class AttachEnvironment(WholeContainers):
 
     async def _place_agent(self, node: Node, image: str) -> None:
         create = partial(
-            neighbours.create_agent,
+            sidecar.create_agent,
             name=self._container(node),
             image=image,
             beside=self._hosts[node],
@@ -134,15 +134,15 @@ class AttachEnvironment(WholeContainers):
 
     async def start(self, node: Node) -> None:
         """Start the container if it is not running. Then its network is new, and needs the agent and its filters."""
-        if (await self._do("look at", node, programs.state_of)).pid is not None:
+        if (await self._do("look at", node, container_control.state_of)).pid is not None:
             return
         await super().start(node)
-        found = await self._do("look at", node, neighbours.look)
+        found = await self._do("look at", node, sidecar.look)
         if (address := self._locations[node].address) not in found.addresses.values():
             raise EnvironmentFailure(
                 f"{node}: its address was {address} before it was started again: give it a fixed one"
             )
-        join = partial(neighbours.join_again, name=self._container(node))
+        join = partial(sidecar.join_again, name=self._container(node))
         await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
         for kind, installed in self._filtered.items():
             if (wanted := installed.get(node)) is not None:
@@ -162,7 +162,7 @@ async def _restore(engine: DockerEngine, token: str, hosts: Mapping[Node, str], 
 
     async def restore(node: Node) -> None:
         work = partial(
-            neighbours.restore, agent=agent_container(token, node), prefix=f"{PREFIX}-{token}-{node}", name=hosts[node]
+            sidecar.restore, agent=agent_container(token, node), prefix=f"{PREFIX}-{token}-{node}", name=hosts[node]
         )
         for line in await engine.call(f"restore {hosts[node]}", work, _DEADLINE_S):
             say(line)
@@ -170,7 +170,7 @@ async def _restore(engine: DockerEngine, token: str, hosts: Mapping[Node, str], 
     await all_of(map(restore, hosts))
 
 
-def _shared_network(found: Mapping[Node, neighbours.Neighbour]) -> str:
+def _shared_network(found: Mapping[Node, sidecar.Neighbour]) -> str:
     """Return the network in which all containers have an address, each its own. Raises `UsageError`."""
     for network in sorted(next(iter(found.values())).addresses):
         addresses = [neighbour.addresses.get(network) for neighbour in found.values()]

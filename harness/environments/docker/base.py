@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
-from splitbrain.harness.environments.agents import AgentEnvironment
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import containers, engine
 

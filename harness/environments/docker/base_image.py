@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.environments.concurrency import reporting, run_program
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.owner import LABEL
-from splitbrain.harness.environments.scratch import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:

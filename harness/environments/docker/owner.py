@@ -3,7 +3,7 @@
 A process id is not enough: ids are reused, and start again after a boot and in each process namespace, such as a
 container's. Together with the start time, the namespace and the boot it is unique on its host. A process in another
 namespace cannot be seen from here and must not be taken for dead; only its ledger tells that its run has ended, because
-a living run keeps it locked (`harness.ledger`).
+a living run keeps it locked (`harness.undo_log`).
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from random import Random
 from typing import ClassVar
 
 from splitbrain.harness.agent.measurements import DiskCounts, Ending, Slowdown
-from splitbrain.harness.agent.traffic import Traffic
+from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
     Capability,
@@ -26,9 +26,9 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.members import Members, successor
+from splitbrain.harness.environments.sim.admin_client import Operator
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
-from splitbrain.harness.environments.sim.operator import Operator
 from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.environments.sim.server import TICK_NS, Answer, SimServer
 from splitbrain.harness.environments.sim.trace import SimTraceFile

@@ -3,7 +3,7 @@
 Each link has its own random streams, so that events on one link never affect another, and a fault that is not in force
 changes nothing. Packets overtake each other, because Raft must not depend on their order.
 
-Not responsible for what shaped traffic does to a packet: that is `agent.traffic`, as in real packet queues.
+Not responsible for what shaped traffic does to a packet: that is `agent.traffic_shaping`, as in real packet queues.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.agent.measurements import QueueCounts
-from splitbrain.harness.agent.traffic import NOTICEABLE_NS, Scheduler, Traffic
+from splitbrain.harness.agent.traffic_shaping import NOTICEABLE_NS, Scheduler, Traffic
 from splitbrain.harness.environments.base import Grudge, Node, PacketFilter
 from splitbrain.harness.environments.sim.loop import Loop
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from splitbrain.harness.environments.concurrency import in_thread
-from splitbrain.harness.environments.ssh.access import SshAccess, endpoint, new_client
+from splitbrain.harness.environments.ssh.authentication import SshAccess, endpoint, new_client
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 

@@ -18,13 +18,13 @@ from typing import Annotated, ClassVar
 import msgspec
 from msgspec.structs import asdict
 
+from splitbrain.harness.environments.agent_environment import PREFIX, AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
-from splitbrain.harness.environments.agents import PREFIX, AgentEnvironment
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.concurrency import all_of, in_thread
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.environments.ssh import machine
-from splitbrain.harness.environments.ssh.access import SshAccess, node_address
+from splitbrain.harness.environments.ssh import installation
+from splitbrain.harness.environments.ssh.authentication import SshAccess, node_address
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost, require_host
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
@@ -99,12 +99,16 @@ class SshEnvironment(AgentEnvironment):
         await connection.gain_root()
         self._server_ports[node] = await connection.server_port()
         address = await self._resolve(node)
-        directory = await machine.run_directory(connection, self._token_of(node))
+        directory = await installation.run_directory(connection, self._token_of(node))
         self._directories[node] = directory
         self._locations[node] = NodeLocation(
-            node, address, self._system.port, machine.node_directory(directory, node), machine.interpreter(directory)
+            node,
+            address,
+            self._system.port,
+            installation.node_directory(directory, node),
+            installation.interpreter(directory),
         )
-        await machine.install(connection, directory)
+        await installation.install(connection, directory)
 
     async def teardown(self) -> bool:
         await self._begin_teardown()
@@ -117,7 +121,7 @@ class SshEnvironment(AgentEnvironment):
         connection = self._connections[node]
         try:
             await connection.connect()
-            await machine.clean(connection, self._directories[node], f"{PREFIX}-{self._token_of(node)}-")
+            await installation.clean(connection, self._directories[node], f"{PREFIX}-{self._token_of(node)}-")
         except (EnvironmentFailure, UsageError) as error:
             self.say(f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}")
             return False
@@ -179,7 +183,7 @@ class SshEnvironment(AgentEnvironment):
             await connection.connect()
         except UsageError as error:  # it let us in before, so the machine has changed
             raise EnvironmentFailure(str(error)) from error
-        whole = machine.with_variables(self._directories[node], *command)
+        whole = installation.with_variables(self._directories[node], *command)
         return await connection.open_channel(*whole, as_root=True)
 
 
@@ -189,8 +193,8 @@ async def _reclaim_machine(abandoned: _Machine, access: _Access, say: Callable[[
         try:
             await connection.connect()
             await connection.gain_root()
-            directory = await machine.run_directory(connection, abandoned.token)
-            removed = await machine.clean(connection, directory, f"{PREFIX}-{abandoned.token}-")
+            directory = await installation.run_directory(connection, abandoned.token)
+            removed = await installation.clean(connection, directory, f"{PREFIX}-{abandoned.token}-")
         finally:
             await connection.close()
     except UsageError as error:  # not a mistake of the user now, but something has changed since the run

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.untrusted import BadRecord
+from splitbrain.harness.untrusted_files import BadRecord
 
 EXAMPLE = "n1=admin@10.0.0.1:22"
 
@@ -82,7 +82,7 @@ def entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str, str]]:
     if "=" in option:
         return [("", entry.strip()) for entry in option.split(",") if entry.strip()]
     try:
-        lines = untrusted.read(Path(option), most=_MAX_FILE_BYTES, follow=True).decode().splitlines()
+        lines = untrusted_files.read(Path(option), most=_MAX_FILE_BYTES, follow=True).decode().splitlines()
     except (BadRecord, ValueError) as error:
         reason = error.reason if isinstance(error, BadRecord) else error
         raise UsageError(f"--hosts {option}: {reason}; use a file, or a list such as {example}") from error

@@ -17,17 +17,20 @@ from msgspec.structs import asdict
 
 from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
-from splitbrain.checkers.explain import counterexample as explained
 from splitbrain.checkers.formats.files import history_in
-from splitbrain.checkers.formats.initial_value import read_initial_value
-from splitbrain.checkers.formats.questions import AUTO, ModelCheck
+from splitbrain.checkers.formats.reader import USUAL
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.limits import DEFAULT
+from splitbrain.checkers.history.file_limits import DEFAULT
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
+from splitbrain.checkers.inference.check import AUTO, ModelCheck
+from splitbrain.checkers.inference.initial_value import read_initial_value
+from splitbrain.checkers.linearizability.counterexample import serialize as explained
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.replies import translated
+from splitbrain.checkers.models.normalize_replies import translated
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
-from splitbrain.harness.catalogue.facts import (
+from splitbrain.harness.catalogue.isolation import recorded_isolation
+from splitbrain.harness.catalogue.run_files import load_row
+from splitbrain.harness.catalogue.saved_run import (
     SavedResults,
     SavedTest,
     converted,
@@ -35,13 +38,11 @@ from splitbrain.harness.catalogue.facts import (
     read_results,
     read_test,
 )
-from splitbrain.harness.catalogue.isolation import recorded_isolation
-from splitbrain.harness.catalogue.run_files import load_row
 from splitbrain.harness.escape import shell
-from splitbrain.harness.nemesis.rows import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
 from splitbrain.harness.options import subject
 from splitbrain.harness.report.html import Table
-from splitbrain.harness.report.page import scene
+from splitbrain.harness.report.page import failure_context
 from splitbrain.harness.report.page.columns import Scale, columns, thinned
 from splitbrain.harness.report.page.data import ClockErrorPeriod, FaultPeriod, NodeTimeline, PageData, Window
 from splitbrain.harness.report.page.document import PageText, document
@@ -50,13 +51,13 @@ from splitbrain.harness.report.page.logs import logs
 from splitbrain.harness.report.page.nodes import node
 from splitbrain.harness.report.page.series import series
 from splitbrain.harness.report.page.spans import Spans
-from splitbrain.harness.report.runs import words
-from splitbrain.harness.report.text import meaning
+from splitbrain.harness.report.run_listing import words
+from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.test import replay_command
-from splitbrain.harness.untrusted import BadRecord, node_files
+from splitbrain.harness.untrusted_files import BadRecord, node_files
 from splitbrain.harness.workloads import WORKLOADS
 
 _Example = Counterexample | IsolationAnomaly
@@ -82,7 +83,7 @@ class Report(NamedTuple):
 class FileMeaning(NamedTuple):
     """What the options of `splitbrain check` say about a file."""
 
-    conventions: formats.Conventions = formats.USUAL
+    conventions: formats.Conventions = USUAL
     model: str = AUTO
     init: str = "null"
     isolation: str | None = None
@@ -344,14 +345,16 @@ def _evidence(
     data: PageData,
 ) -> str:
     if example is not None and data.window is not None:
-        return counterexample(example, scene.during(data.window, data.faults, data.nodes, results))
+        return counterexample(example, failure_context.during(data.window, data.faults, data.nodes, results))
     broken = [(name, one) for name, one in results.checks.items() if one.verdict is results.verdict] if results else []
     if results is None or results.verdict is Verdict.VALID or not broken:
         return ""
     name, found = broken[0]
     if name == "recovery":
         failed = [one for one in history.operations[-1000:] if one.status != "ok"][-_FAILED_OPERATIONS:]
-        return not_served(scene.standstill(history.operations, Scale.of(history), data.faults, data.nodes), failed)
+        return not_served(
+            failure_context.standstill(history.operations, Scale.of(history), data.faults, data.nodes), failed
+        )
     return other(name, found.reason, found.detail)
 
 

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.times import NANOSECONDS
-from splitbrain.checkers.history.wording import argument, outcome
+from splitbrain.checkers.history.display import argument, outcome
+from splitbrain.checkers.history.display_times import NANOSECONDS
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.page.data import OperationColumns
 

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from splitbrain.checkers.explain.cycle_picture import cycle_svg
-from splitbrain.checkers.explain.picture import STYLE, WIDTH, picture
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
+from splitbrain.checkers.svg.cycle import cycle_svg
+from splitbrain.checkers.svg.history import STYLE, WIDTH, picture
 from splitbrain.harness.report.html import rows_of, text
-from splitbrain.harness.report.page.scene import Circumstance
+from splitbrain.harness.report.page.failure_context import Circumstance
 from splitbrain.harness.run.timeline import Moment
 
 _MOST_STEPS_SHOWN = 30

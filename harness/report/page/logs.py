@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.report.page.data import Window
 from splitbrain.harness.report.page.document import LogExcerpt
-from splitbrain.harness.untrusted import node_files
+from splitbrain.harness.untrusted_files import node_files
 
 _MOST_LINES = 40
 _LONGEST_LINE = 1000

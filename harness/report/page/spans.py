@@ -9,8 +9,8 @@ from itertools import chain
 from math import nan
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation, Status
-from splitbrain.checkers.history.recorded import RecordedOperations
 from splitbrain.harness.report.page.columns import Scale
 
 Kind = tuple[str, Status]

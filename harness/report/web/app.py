@@ -29,13 +29,13 @@ from starlette.routing import Route
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.report.campaign_history import look_back
 from splitbrain.harness.report.campaign_page import campaign_page
-from splitbrain.harness.report.night import look_back
 from splitbrain.harness.report.web.index import Index
-from splitbrain.harness.report.web.inside import Place, blocks, entries, locate, open_file, zipped
 from splitbrain.harness.report.web.listing import campaigns_view, runs_view
-from splitbrain.harness.report.web.pages import Pages, is_live
 from splitbrain.harness.report.web.rendering import address, render
+from splitbrain.harness.report.web.run_pages import Pages, is_live
+from splitbrain.harness.report.web.safe_paths import Place, blocks, entries, locate, open_file, zipped
 from splitbrain.harness.store import PAGE
 
 HOSTS = ("127.0.0.1", "localhost")

@@ -19,7 +19,7 @@ from splitbrain.harness.catalogue import index as catalogue
 from splitbrain.harness.catalogue.index import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.shared import Shared
+from splitbrain.harness.report.web.single_flight import Shared
 
 _FRESH_S = 1.0
 _PATIENCE_S = 0.1

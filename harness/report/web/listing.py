@@ -8,8 +8,8 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from splitbrain.harness.catalogue.index import CampaignCounts, Filter
+from splitbrain.harness.catalogue.parse_time import parse_time
 from splitbrain.harness.catalogue.row import CRASHES, Outcome
-from splitbrain.harness.catalogue.since import parse_time
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.web.index import Index
 from splitbrain.harness.systems import SYSTEMS

@@ -17,13 +17,13 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import Injection, NodeFault
-from splitbrain.harness.nemesis.partition import Cut
+from splitbrain.harness.nemesis.faults.partition import Cut
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.targets import NothingToHit, Trigger
-from splitbrain.harness.run.oversight import is_down
+from splitbrain.harness.run.monitor import is_down
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
-from synthetic import requested
+from support.synthetic_clusters import requested
 
 NODES = ("n1", "n2", "n3")
 

@@ -11,7 +11,7 @@ from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
-from sweeps import sweep
+from support.sweeps import sweep
 
 
 @pytest.fixture

@@ -11,13 +11,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.checkers.formats import jsonl, open_binary
+from splitbrain.checkers.formats import jsonl
+from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import NEMESIS
-from splitbrain.harness.catalogue.facts import read_facts
+from splitbrain.harness.catalogue.saved_run import read_facts
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.explicit_schedule import recorded
+from splitbrain.harness.nemesis.fault_results import fault_rows
 from splitbrain.harness.nemesis.record import outcome_of, recorded_faults
-from splitbrain.harness.nemesis.rows import fault_rows
-from splitbrain.harness.nemesis.script import recorded
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS

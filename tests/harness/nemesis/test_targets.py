@@ -14,7 +14,7 @@ from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis.targets import MEANING, WEIGHTS, NothingToHit, View, choose
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.cluster import ClusterObservation
-from synthetic import FIVE, calm, names, random_views, seeds, status, with_nodes
+from support.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes
 
 SIZES = {"one", "minority-third", "minority", "majority", "all"}
 

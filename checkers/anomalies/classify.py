@@ -1,0 +1,437 @@
+"""Name the anomaly that a violation shows, and remove it from the history so that other anomalies can be found.
+
+There is one class for each data type. An instance is about the operations on one key.
+
+Removing an anomaly only relaxes a history: reads are dropped, outcomes become indeterminate, or the model becomes
+weaker. A linearizable history would stay linearizable, so a violation in what is left is a violation in the original.
+"""
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import replace
+from functools import cached_property
+from itertools import accumulate
+from operator import attrgetter
+from pathlib import PurePath
+from typing import NamedTuple
+
+from msgspec import UNSET, structs
+
+from splitbrain.checkers import models
+from splitbrain.checkers.anomalies.missed_writes import (
+    Miss,
+    Staleness,
+    bank_misses,
+    counter_misses,
+    only_grows,
+    register_misses,
+    set_misses,
+    string_misses,
+)
+from splitbrain.checkers.budget import paced
+from splitbrain.checkers.history import NEVER, Key, Operation
+from splitbrain.checkers.models import Model, ModelError
+from splitbrain.checkers.models.bank import total_of
+from splitbrain.checkers.models.hints import PUTS, elements, repeated
+from splitbrain.checkers.models.queues import QUEUES, starts_empty
+from splitbrain.checkers.models.registers import cas_argument, updates, value_after, values_by_version
+from splitbrain.checkers.models.validation import BuiltInStep
+from splitbrain.checkers.result import AnomalyName, Violation, ViolationSource
+
+VERSIONED_REGISTERS = ("versioned-register", "revision-register")
+MAPS = ("kv", "kv-unsplit", "multi-register")
+LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT)
+_LABELS = {
+    AnomalyName.STALE_READ: ": a stale read",
+    AnomalyName.LOST_WRITE: ": a lost write",
+    AnomalyName.LOST_ELEMENT: ": a lost element",
+    AnomalyName.OUT_OF_ORDER: ": out of order",
+}
+"""How the sentence of a violation ends. An engine sees too little of the history to tell the first three apart."""
+
+
+class Remainder(NamedTuple):
+    """What is left to check of one key."""
+
+    ops: Sequence[Operation]
+    model: Model
+
+
+class Diagnoser:
+    """Diagnoses the violations of one history. `fault_times` are in the unit of its operations, and ascend."""
+
+    def __init__(self, source: ViolationSource, fault_times: Sequence[float] = ()) -> None:
+        self._history, self._model, self._fault_times = source.history, source.model, fault_times
+
+    @cached_property
+    def keys(self) -> dict[Key, "KeyAnomalies"]:
+        """The anomalies of each key; of the key None if the model does not check keys separately."""
+        history, model = self._history, self._model
+        parts = history.by_key() if model.splits_keys else [history]
+        return {
+            part.columns.keys[0] if model.splits_keys else None: _class_for(model)(
+                Remainder([op for op in part if model.is_relevant(op)], model), self._fault_times, self._is_lost
+            )
+            for part in parts
+        }
+
+    @cached_property
+    def _staleness(self) -> Staleness:
+        return Staleness([miss for key in self.keys.values() for miss in key.misses])
+
+    def _is_lost(self, miss: Miss) -> bool:
+        return miss.may_be_lost and not self._staleness.explains(miss)  # the first is cheap, the second needs all keys
+
+    def diagnose(self, violation: Violation) -> Violation:
+        """Return the violation with the name of its anomaly, and a sentence that agrees with that."""
+        name, line = self.keys[violation.key].diagnose(violation), violation.blocked.line
+        where = f" ({PurePath(self._history.source).name}:{line})" if line else ""
+        sentence = violation.sentence.removesuffix(where)
+        stated = next((other for other, label in _LABELS.items() if sentence.endswith(label)), None)
+        if name in _LABELS and (name in LOSSES or stated in LOSSES):
+            sentence = sentence.removesuffix(_LABELS[stated] if stated else "") + _LABELS[name]
+            return replace(violation, anomaly=name, sentence=sentence + where)
+        return replace(violation, anomaly=name)
+
+
+class KeyAnomalies:
+    """The anomalies of one key under any model. They have no names."""
+
+    def __init__(self, whole: Remainder, fault_times: Sequence[float], is_lost: Callable[[Miss], bool]) -> None:
+        self.whole = whole
+        self._fault_times = fault_times
+        self._is_lost = is_lost
+
+    @cached_property
+    def misses(self) -> Sequence[Miss]:
+        return self._find_misses()
+
+    def _find_misses(self) -> Sequence[Miss]:
+        return ()
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return None
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """Return the remainder without the violation, and preferably without all others of its kind."""
+        blocked, (ops, model) = violation.blocked, remainder
+        if model.name == "unique-ids" and isinstance(model.step, BuiltInStep):
+            return Remainder((), model)  # this model has only one kind of violation
+        return Remainder(_forget_outcomes(ops, lambda op: op.call_rank == blocked.call_rank), model)
+
+
+class _ValueAnomalies(KeyAnomalies):
+    """A data type in which each read is given at most one anomaly."""
+
+    @cached_property
+    def _miss_by_read(self) -> dict[int, Miss]:
+        """If a read misses several writes, the one that is most likely lost takes precedence."""
+        return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
+
+    def _name(self, op: Operation) -> AnomalyName | None:
+        """Return the anomaly that the operation shows by itself."""
+        miss = self._miss_by_read.get(op.call_rank)
+        if miss is None:
+            return AnomalyName.UNEXPECTED_VALUE if self._is_unexpected(op) else None
+        return AnomalyName.LOST_WRITE if self._is_lost(miss) else AnomalyName.STALE_READ
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        return False
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        blocked = violation.blocked
+        return self._name(blocked) or (AnomalyName.STALE_READ if blocked.f == "read" else None)
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        blocked = violation.blocked
+        if self._name(blocked) is None:
+            return super().remove(violation, remainder)
+        return remainder._replace(ops=_forget_outcomes(remainder.ops, lambda op: self._is_alike(op, blocked)))
+
+    def _is_alike(self, op: Operation, blocked: Operation) -> bool:
+        return self._name(op) is self._name(blocked)
+
+
+class _RegisterAnomalies(_ValueAnomalies):
+    @property
+    def _initial(self) -> Hashable:
+        model = self.whole.model
+        return model.initial[0] if isinstance(model.initial, tuple) and not model.single_value else model.initial
+
+    @cached_property
+    def _first_written(self) -> dict[Hashable, int]:
+        """The rank at which the first write of each value was called."""
+        return {value_after(op): op.call_rank for op in reversed(self.whole.ops) if updates(op)} | {self._initial: -1}
+
+    @cached_property
+    def _value_by_version(self) -> dict[int, Hashable]:
+        return values_by_version(op for op in self.whole.ops if updates(op))
+
+    def _find_misses(self) -> Sequence[Miss]:
+        ops, model = self.whole
+        return list(register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        is_read = op.returned and not updates(op) and value_after(op) is not UNSET
+        return is_read and self._first_written.get(value_after(op), NEVER) > op.return_rank
+
+    def _is_alike(self, op: Operation, blocked: Operation) -> bool:
+        return super()._is_alike(op, blocked) and self._has_wrong_version(op) == self._has_wrong_version(blocked)
+
+    def _has_wrong_version(self, op: Operation) -> bool:
+        return op.version is not None and self._value_by_version.get(op.version, value_after(op)) != value_after(op)
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        blocked = violation.blocked
+        if updates(blocked) and _ignores_a_write(blocked, self.whole.ops, self._initial):
+            return AnomalyName.LOST_WRITE
+        return super().diagnose(violation)
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        if not updates(violation.blocked):
+            return super().remove(violation, remainder)
+        # From here on, versions and comparisons may all be wrong as a consequence. The values still say something,
+        # and so does a cas that found a value which no client wrote.
+        keeps_unexpected = not self._found_unexpected(violation.blocked)
+        ops = [
+            _as_plain_write(op)
+            if updates(op) and not (keeps_unexpected and self._found_unexpected(op))
+            else structs.replace(op, version=None)
+            for op in remainder.ops
+        ]
+        return Remainder(ops, models.cas_register(self._initial))
+
+    def _found_unexpected(self, update: Operation) -> bool:
+        return update.f == "cas" and cas_argument(update)[0] not in self._first_written
+
+
+def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hashable) -> bool:
+    """Return whether the update reused or undercut the version of a completed one, or replaced an overwritten value."""
+    earlier = [op for op in ops if updates(op) and op.return_rank < update.call_rank]
+    if update.version is not None and any(op.version is not None and op.version >= update.version for op in earlier):
+        return True
+    if update.f != "cas" or not earlier:
+        return False
+    expected = cas_argument(update)[0]
+    sources = [op for op in ops if updates(op) and value_after(op) == expected]
+    return (bool(sources) or expected == initial) and all(op.return_rank < earlier[-1].call_rank for op in sources)
+
+
+class _MapAnomalies(_ValueAnomalies):
+    """`kv` and `multi-register`. A read may also be wrong in ways that have no name, such as half of a write."""
+
+    @cached_property
+    def _is_satisfiable(self) -> Callable[[Operation], bool]:
+        ops, model = self.whole
+        assert model.satisfiable is not None, "built-in maps have this hint"
+        return model.satisfiable(ops)
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        return not self._is_satisfiable(op)
+
+    def _find_misses(self) -> Sequence[Miss]:
+        ops, model = [op for op in self.whole.ops if self._is_satisfiable(op)], self.whole.model
+        if model.projections is None:
+            return list(string_misses(ops, model.initial, self._fault_times))
+        ops_by_name = defaultdict[Hashable, list[Operation]](list)
+        for op in paced(ops):
+            for name in model.projections.names(op):
+                if (projected := model.projections.project(name, op)) is not None:
+                    ops_by_name[name].append(projected)
+        misses: list[Miss] = []
+        for name, part in ops_by_name.items():
+            initial = model.projections.model(name).initial
+            if model.datatype == "multi-register":
+                misses += register_misses(part, initial, self._fault_times, counts_versions=False)
+            else:
+                misses += string_misses(part, initial, self._fault_times)
+        return misses
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return self._name(violation.blocked)
+
+
+class _CounterAnomalies(_ValueAnomalies):
+    @property
+    def _initial(self) -> int:
+        assert isinstance(self.whole.model.initial, int)
+        return self.whole.model.initial
+
+    @cached_property
+    def _adds(self) -> Sequence[Operation]:
+        return [op for op in self.whole.ops if op.f == "add" and type(op.value) is int]
+
+    @cached_property
+    def _extreme_totals(self) -> list[list[int]]:
+        """The lowest and the highest total that each prefix of the additions can reach."""
+        amounts = ([bound(0, add.value) for add in self._adds] for bound in (min, max))
+        return [list(accumulate(part, initial=self._initial)) for part in amounts]
+
+    def _find_misses(self) -> Sequence[Miss]:
+        return list(counter_misses(self.whole.ops, self._initial))
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return super().diagnose(violation) if only_grows(self.whole.ops) else self._name(violation.blocked)
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        """Return whether a read has a total that no subset of the additions so far comes near."""
+        if op.f != "read" or not op.returned:
+            return False
+        count = bisect_left(self._adds, op.return_rank, key=attrgetter("call_rank"))
+        lowest, highest = (totals[count] for totals in self._extreme_totals)
+        return type(op.result) is not int or not lowest <= op.result <= highest
+
+
+class _BankAnomalies(_ValueAnomalies):
+    """A total is wrong for a moment if a read sees half of a transfer, and for good if that half is lost."""
+
+    def _total(self, read: Operation) -> object:
+        """Return the total that the read saw, or None if it is no collection of amounts."""
+        try:
+            total = total_of(read.result, overdrafts=True)
+        except ModelError:
+            return None
+        return None if isinstance(total, str) else total
+
+    def _is_unexpected(self, op: Operation) -> bool:
+        return op.f == "read" and op.status == "ok" and self._total(op) is None
+
+    def _find_misses(self) -> Sequence[Miss]:
+        reads = (op for op in paced(self.whole.ops) if op.f == "read" and op.status == "ok" and op.returned)
+        totals = [(read, total) for read in reads if (total := self._total(read)) is not None]
+        initial = self.whole.model.initial
+        return list(bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
+
+    def _name(self, op: Operation) -> AnomalyName | None:
+        name = super()._name(op)
+        return AnomalyName.WRONG_TOTAL if name is AnomalyName.STALE_READ else name
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        return self._name(violation.blocked)
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        if self._is_overdrawn(violation.blocked):
+            return remainder._replace(ops=_forget_outcomes(remainder.ops, self._is_overdrawn))
+        return super().remove(violation, remainder)
+
+    def _is_overdrawn(self, op: Operation) -> bool:
+        """Return whether a read has the right total, but a negative balance."""
+        has_right_total = op.f == "read" and op.status == "ok" and self._name(op) is None
+        return has_right_total and isinstance(total_of(op.result, overdrafts=False), str)
+
+
+class _SetAnomalies(KeyAnomalies):
+    """One read of a set may show several anomalies, so they belong to elements and not to reads."""
+
+    def _find_misses(self) -> Sequence[Miss]:
+        return list(set_misses([op for op in self.whole.ops if not _is_malformed(op)]))
+
+    @cached_property
+    def _names(self) -> dict[Hashable, AnomalyName]:
+        ops, model = self.whole
+        added = {*elements(model.initial), *(op.value for op in ops if op.f == "add")}
+        read = frozenset().union(*(elements(op.result) for op in ops if op.f == "read"))
+        return dict.fromkeys(read - added, AnomalyName.UNEXPECTED_VALUE) | {
+            miss.write.value: AnomalyName.LOST_ELEMENT if self._is_lost(miss) else AnomalyName.STALE_READ
+            for miss in self.misses
+        }
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        blocked = violation.blocked
+        if violation.judge.projected_to:
+            return self._names.get(violation.judge.projected_to[0])
+        if blocked.f != "read":
+            return None
+        if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(self._names.get, elements(blocked.result)):
+            return AnomalyName.UNEXPECTED_VALUE
+        return AnomalyName.DUPLICATE if repeated(blocked.result) else None
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        if violation.anomaly is None or _is_malformed(violation.blocked):
+            return super().remove(violation, remainder)
+        ignored = {element for element, name in self._names.items() if name is violation.anomaly}
+
+        def without_ignored(read: Operation) -> Operation:
+            if violation.anomaly is AnomalyName.DUPLICATE or isinstance(read.result, frozenset):
+                return structs.replace(read, result=elements(read.result) - ignored)
+            return structs.replace(
+                read, result=tuple(element for element in read.result or () if element not in ignored)
+            )
+
+        kept = [op for op in remainder.ops if op.f == "read" or op.value not in ignored]
+        ops = [without_ignored(op) if op.f == "read" and not _is_malformed(op) else op for op in kept]
+        return Remainder(ops, models.set_model(elements(remainder.model.initial) - ignored))
+
+
+class _QueueAnomalies(KeyAnomalies):
+    """Queues and stacks. Anomalies of single values are those of Jepsen's `total-queue` checker."""
+
+    @cached_property
+    def _names(self) -> dict[Hashable, AnomalyName]:
+        ops = self.whole.ops
+        added = Counter(op.value for op in ops if op.f in PUTS)
+        taken = Counter(op.result for op in ops if op.f not in PUTS and op.returned and op.result is not None)
+        last_empty, drained = max(((op.call_rank, op.return_rank) for op in ops if _found_empty(op)), default=(-1, -1))
+        lost = [op.value for op in ops if op.f in PUTS and op.return_rank < last_empty and op.value not in taken]
+        surplus = {
+            value: AnomalyName.DUPLICATE if value in added else AnomalyName.UNEXPECTED_VALUE for value in taken - added
+        }
+        # Each indeterminate dequeue may have taken one of the values that no client received.
+        indeterminate = sum(op.f not in PUTS and not op.returned and op.call_rank < drained for op in ops)
+        return surplus | (dict.fromkeys(lost, AnomalyName.LOST_ELEMENT) if len(lost) > indeterminate else {})
+
+    def diagnose(self, violation: Violation) -> AnomalyName | None:
+        values = [op.value if op.f in PUTS else op.result for op in (violation.blocked, *violation.window)]
+        if name := next((self._names[value] for value in values if value in self._names), None):
+            return name
+        return AnomalyName.STALE_READ if any(map(_found_empty, violation.window)) else AnomalyName.OUT_OF_ORDER
+
+    def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        (ops, model), name = remainder, violation.anomaly
+        if name is AnomalyName.STALE_READ:
+            earlier = {op.call_rank for op in ops if _found_empty(op)}
+            if len(earlier) > 1:
+                earlier.remove(max(earlier))  # the last one shows what is lost
+            return Remainder([op for op in ops if op.call_rank not in earlier], model)
+        if name is AnomalyName.OUT_OF_ORDER:
+            unordered = [structs.replace(op, f="enqueue" if op.f in PUTS else "dequeue") for op in ops]
+            return Remainder(unordered, models.unordered_queue())
+        kept = [op for op in ops if self._names.get(op.value if op.f in PUTS else op.result) is not name]
+        return Remainder(kept, model)
+
+
+def _class_for(model: Model) -> type[KeyAnomalies]:
+    if model.datatype in ("register", *VERSIONED_REGISTERS):
+        return _RegisterAnomalies
+    if model.datatype in QUEUES and starts_empty(model):
+        return _QueueAnomalies
+    if model.name == "bank" and isinstance(model.step, BuiltInStep):
+        return _BankAnomalies
+    if model.name in MAPS and isinstance(model.step, BuiltInStep) and model.satisfiable is not None:
+        return _MapAnomalies
+    return {"counter": _CounterAnomalies, "set": _SetAnomalies}.get(model.datatype, KeyAnomalies)
+
+
+def _is_malformed(op: Operation) -> bool:
+    """Return whether a read of a set returned something other than a collection."""
+    return op.f == "read" and not isinstance(op.result, tuple | frozenset | None)
+
+
+def _found_empty(op: Operation) -> bool:
+    return op.f not in PUTS and op.returned and op.result is None
+
+
+def _forget_outcomes(ops: Sequence[Operation], is_chosen: Callable[[Operation], bool]) -> list[Operation]:
+    """Return the operations with the chosen ones as indeterminate, or without them if they failed."""
+    return [
+        structs.replace(op, status="info", result=None, version=None, return_time=None, return_rank=NEVER)
+        if is_chosen(op)
+        else op
+        for op in ops
+        if not (op.status == "fail" and is_chosen(op))
+    ]
+
+
+def _as_plain_write(update: Operation) -> Operation:
+    return structs.replace(update, f="write", value=value_after(update), version=None)

@@ -1,0 +1,1 @@
+"""Histories stored as columns of integers, so that millions of operations fit into memory."""

@@ -1,0 +1,429 @@
+"""Events as columns: some 30 bytes per event, from the reader onwards.
+
+Batches of events are added, put in order and paired up, which is the validation. An operation is then the number of its
+invocation and that of its completion; `checkers.history.columnar.operations` builds an `Operation` from them on
+request.
+"""
+
+from array import array
+from collections.abc import Iterable, Sequence
+from copy import copy
+from itertools import islice
+from operator import le, lt
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+
+from msgspec import UNSET, UnsetType
+
+from splitbrain.checkers.budget import Budget, Meter, SpentError, paced
+from splitbrain.checkers.history.columnar.value_table import NOTHING, UNSET_CODE, ValueTable
+from splitbrain.checkers.history.display import UPDATES
+from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
+from splitbrain.checkers.history.timestamps import EXPECTED, in_nanoseconds, stamp
+from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
+
+if TYPE_CHECKING:
+    Integers = array[int]
+
+TYPES: Final = {"invoke": 0, "ok": 1, "fail": 2, "info": 3}
+INVOKE, OK, FAIL, INFO = range(4)
+TYPE_BITS, TYPE = 2, 3
+NO_VERSION: Final = -1 << 63
+BATCH = 4096  # events taken at once
+BYTES_OF_A_NAME = 160
+LONGEST_SHOWN = 100  # characters of a value in a message
+CLOCK_READ = (1 << 16) - 1  # events are paired before the clock is read again
+NOTED_NS = 1_000_000  # times that run backwards by more than this are reported
+PROCESSES, INDEXES, WHOLE = frozenset({int, str}), frozenset({int, NoneType}), {int}
+VERSIONS, ERRORS = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
+
+
+class Numbers(dict[Any, int]):
+    """Numbers for names, from 0, assigned on first use."""
+
+    def __missing__(self, name: object) -> int:
+        self[name] = number = len(self)
+        return number
+
+
+class Pairs(NamedTuple):
+    """Operations in order of their calls: their invocations, their completions (-1 for none), and `Columns.events`."""
+
+    calls: "Integers"
+    ends: "Integers"
+    events: "Integers"
+
+
+class Recording:
+    """The events of one history: `add` them, then `pair` them. Both raise HistoryError for the first mistake.
+
+    Both count against the meter, and raise SpentError once its budget is spent.
+    """
+
+    def __init__(self, source: str, meter: Meter | None = None, limits: FileLimits = DEFAULT) -> None:
+        self.source = source
+        self.line, self.code, self.process = array("Q"), array("i"), array("i")
+        self.time, self.value = array("q"), array("q")
+        self.key: Integers | None = None
+        self.index: Integers | None = None  # None while it is the number of the line, from 0
+        self.version: Integers | None = None
+        self.error: Integers | None = None
+        self.actual: Integers | None = None
+        self.replied: Integers | None = None
+        self.table = ValueTable(limits)
+        self.names, self.processes, self.keys, self.errors = Numbers(), Numbers(), Numbers(), Numbers({UNSET: 0})
+        self.key_values: list[Key] = []
+        self.replies_have_arguments = False
+        """Whether an update may have its argument in its reply alone, as in Jepsen's formats."""
+        self._meter = meter or Meter(Budget())
+        self._size = 0
+        self.by_index = True
+        """Whether indexes are the order, as they are if every event has one."""
+        self._ascending = True
+        self._fractions: array[float] | None = None  # all times, once one has a fraction: their unit is not known yet
+        self._newest_index = MISSING
+
+    def __len__(self) -> int:
+        return len(self.code)
+
+    def extend(self, events: Iterable[tuple[int, Event]]) -> None:
+        """Add (line, event) pairs."""
+        pairs = iter(events)
+        while batch := list(islice(pairs, BATCH)):
+            self.add([line for line, _ in batch], [event for _, event in batch])
+
+    def add(self, lines: Sequence[int], events: Sequence[Event]) -> None:
+        """Add events and the lines that they are on."""
+        before = len(self.code)
+        processes, types, names = [e.process for e in events], [e.type for e in events], [e.f for e in events]
+        if not (PROCESSES.issuperset(map(type, processes)) and set(map(type, names)) <= {str} and all(names)):
+            self._refuse(lines, events)
+        if not set(types) <= TYPES.keys():
+            self._refuse(lines, events)
+        number, kind = self.names, TYPES
+        codes = [number[f] << TYPE_BITS | kind[type_] for f, type_ in zip(names, types, strict=True)]
+        self.code.extend(array("i", codes))
+        self.process.fromlist([*map(self.processes.__getitem__, processes)])
+        self.line.fromlist(list(lines))
+        self._add_values(lines, events, types, processes)
+        self._add_keys(lines, events, before)
+        self._add_indexes(lines, events, before)
+        self._add_times(lines, events)
+        self._add_replies(lines, events, before)
+        self._account(lines)
+
+    def _refuse(self, lines: Sequence[int], events: Sequence[Event]) -> NoReturn:
+        """Raise for the first event with a malformed field."""
+        for line, event in zip(lines, events, strict=True):
+            where, found = f"{self.source}:{line}:", type(event.process)
+            if found not in PROCESSES:
+                raise HistoryError(f"{where} process {event.process!r}; a process must be a whole number or a string")
+            if type(event.f) is not str or not event.f:
+                raise HistoryError(f"{where} f {event.f!r}; f must be the name of an operation")
+            if type(event.type) is not str or event.type not in TYPES:
+                raise HistoryError(f"{where} type {event.type!r}; expected one of {', '.join(TYPES)}")
+            if type(event.index) not in INDEXES:
+                raise HistoryError(f"{where} index {event.index!r}; an index must be a whole number")
+            if stamp(event.time) is None:
+                raise HistoryError(f"{where} time {event.time!r}; {EXPECTED}")
+            if type(event.version) not in VERSIONS:
+                raise HistoryError(f"{where} version {event.version!r}; a version must be a whole number")
+            if type(event.error) not in ERRORS:
+                raise HistoryError(f"{where} error {event.error!r}; an error must be a string")
+        raise AssertionError("one of the events is malformed")
+
+    def _add_values(
+        self, lines: Sequence[int], events: Sequence[Event], types: Sequence[str], processes: Sequence[object]
+    ) -> None:
+        values = [event.value for event in events]
+        if "info" in types or NEMESIS in processes:  # values that are never used, and may be anything
+            known = zip(values, types, processes, strict=True)
+            values = [None if type_ == "info" or process == NEMESIS else value for value, type_, process in known]
+        self.value.extend(self._codes("value", lines, values))
+
+    def _codes(self, name: str, lines: Sequence[int], values: Sequence[object]) -> "Integers":
+        try:
+            return self.table.codes(values)
+        except NotAValueError:
+            for line, value in zip(lines, values, strict=True):
+                try:
+                    self.table.code(value)
+                except NotAValueError as error:
+                    raise HistoryError(f"{self.source}:{line}: {name} {_shown(value)} {error}") from None
+            raise
+
+    def _add_keys(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        keys = [event.key for event in events]
+        if self.key is None:
+            if set(map(type, keys)) <= {NoneType}:
+                return
+            self._key_number(None, 0)
+            self.key = array("i", [0]) * before
+        numbers = self.keys
+        if PLAIN.issuperset(map(type, keys)):
+            for key in dict.fromkeys(keys):
+                if key not in numbers:
+                    self._key_number(key, lines[0])
+            self.key.extend(array("i", [numbers[key] for key in keys]))
+        else:
+            self.key.extend([self._key_number(key, line) for key, line in zip(keys, lines, strict=True)])
+
+    def _key_number(self, key: Key, line: int) -> int:
+        try:
+            frozen: Any = key if type(key) in PLAIN else self.table.comparable(key)
+        except NotAValueError as error:
+            raise HistoryError(f"{self.source}:{line}: key {_shown(key)} {error}") from None
+        number = self.keys[exact_key(frozen)]
+        if number == len(self.key_values):
+            self.key_values.append(frozen)
+        return number
+
+    def _add_indexes(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        indexes = [event.index for event in events]
+        if not set(map(type, indexes)) <= WHOLE:
+            if not INDEXES.issuperset(map(type, indexes)):
+                self._refuse(lines, events)
+            indexes = [MISSING if index is None else index for index in indexes]
+        if self.index is None:
+            if indexes == [line - 1 for line in lines]:
+                self._note_order(indexes)
+                return
+            self.index = array("q", [line - 1 for line in self.line[:before]])
+        self._note_order(indexes)
+        try:
+            self.index.fromlist(indexes)
+        except OverflowError:
+            line, index = next((line, i) for line, i in zip(lines, indexes, strict=True) if abs(i) >> 63)
+            raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
+
+    def _note_order(self, indexes: Sequence[int]) -> None:
+        if self.by_index and min(indexes, default=0) < 0:
+            self.by_index = False
+        if self.by_index and self._ascending and indexes:
+            self._ascending = self._newest_index < indexes[0] and all(map(lt, indexes, islice(indexes, 1, None)))
+            self._newest_index = indexes[-1]
+
+    def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
+        times = [event.time for event in events]
+        if self._fractions is None and set(map(type, times)) <= WHOLE:
+            try:
+                self.time.extend(array("q", times))
+                return
+            except OverflowError:
+                pass  # an impossible time, which is found below
+        stamps: list[Any] = [*map(stamp, times)]
+        if None in stamps:
+            self._refuse(lines, events)
+        if self._fractions is None and not set(map(type, stamps)) <= WHOLE:
+            self._fractions = array("d", self.time)
+        if self._fractions is None:
+            self.time.extend(stamps)
+        else:
+            self._fractions.extend(stamps)
+
+    def _add_replies(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        """Add the fields that only some completions have."""
+        if all(column is None for column in (self.version, self.error, self.actual, self.replied)) and not [
+            event for event in events if not UNSET is event.version is event.error is event.actual is event.replied
+        ]:
+            return
+        versions, errors = [event.version for event in events], [event.error for event in events]
+        actuals = [event.actual for event in events]
+        count = len(versions)
+        if None in versions or None in errors or None in actuals:
+            versions = [UNSET if version is None else version for version in versions]
+            errors = [UNSET if error is None else error for error in errors]
+            if any(event.actual is None and event.type == "invoke" for event in events):  # every field is written
+                actuals = [UNSET if actual is None else actual for actual in actuals]
+        if not (VERSIONS.issuperset(map(type, versions)) and ERRORS.issuperset(map(type, errors))):
+            self._refuse(lines, events)
+        if self.version is not None or versions.count(UNSET) < count:
+            found = [NO_VERSION if version is UNSET else version for version in versions]
+            self.version = self._spread(self.version, "q", NO_VERSION, before)
+            try:
+                self.version.extend(array("q", found))
+            except OverflowError:
+                line, version = next(
+                    (line, v) for line, v in zip(lines, found, strict=True) if v != NO_VERSION and abs(v) >> 63
+                )
+                raise HistoryError(f"{self.source}:{line}: version {version} is out of range") from None
+        if self.error is not None or errors.count(UNSET) < count:
+            self.error = self._spread(self.error, "i", 0, before)
+            self.error.extend(array("i", [self.errors[error] for error in errors]))
+        if self.actual is not None or actuals.count(UNSET) < count:
+            self.actual = self._spread(self.actual, "q", UNSET_CODE, before)
+            self.actual.extend(self._codes("actual", lines, actuals))
+        replied = [event.replied is True for event in events]
+        if self.replied is not None or any(replied):
+            self.replied = self._spread(self.replied, "b", 0, before)
+            self.replied.extend(replied)
+
+    @staticmethod
+    def _spread(column: "Integers | None", kind: str, missing: int, before: int) -> "Integers":
+        return array(kind, [missing]) * before if column is None else column
+
+    def _columns(self) -> "dict[str, Integers]":
+        names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual", "replied")
+        return {name: column for name in names if (column := getattr(self, name)) is not None}
+
+    def _account(self, lines: Sequence[int]) -> None:
+        """Count the bytes held. Raises SpentError if they exceed the budget."""
+        held = sum(column.itemsize * len(column) for column in self._columns().values()) + self.table.size
+        held += BYTES_OF_A_NAME * (len(self.names) + len(self.processes) + len(self.keys) + len(self.errors))
+        grown, self._size = held - self._size, held
+        if not (self._meter.spend(0, grown) and self._meter.read_clock()):
+            last = lines[-1] if lines else 0
+            raise SpentError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
+
+    def pair(self) -> Pairs:
+        """Return the operations that the events make up."""
+        if self._fractions is not None:
+            self.time, self._fractions = in_nanoseconds(self._fractions), None
+        if self.by_index and not self._ascending:
+            self._sort_by_index()
+        pairs = self._paired()
+        if self.replies_have_arguments:
+            self._complete_arguments(pairs)
+        return pairs
+
+    def _complete_arguments(self, pairs: Pairs) -> None:
+        """Take the argument of an update from its reply if only that has it, as Knossos does (`history/complete`).
+
+        That is so if no operation of its name has an argument. Raises HistoryError for an unfinished one, since it may
+        have written anything.
+        """
+        value, code, completed = self.value, self.code, set[int]()
+        updates = {number << TYPE_BITS for name, number in self.names.items() if name in UPDATES}
+        updates -= {code[call] for call in pairs.calls if value[call] != NOTHING}
+        bare = [(call, end) for call, end in zip(pairs.calls, pairs.ends, strict=True) if value[call] == NOTHING]
+        bare = [(call, end) for call, end in bare if code[call] in updates]
+        for call, end in bare:
+            if end >= 0 and code[end] & TYPE == OK and value[end] != NOTHING:
+                value[call] = value[end]
+                completed.add(code[call])
+        for call, end in bare:
+            if code[call] in completed and (end < 0 or code[end] & TYPE == INFO):
+                where, f = f"{self.source}:{self.line[call]}", self.f_of(call)
+                raise HistoryError(f"{where}: {f} did not complete, and only completions say what was written")
+
+    def _sort_by_index(self) -> None:
+        assert self.index is not None, "line numbers ascend"
+        index = self.index
+        order = array("q", sorted(range(len(self)), key=index.__getitem__))
+        for place in paced(range(1, len(order))):
+            first, second = order[place - 1], order[place]
+            if index[first] == index[second]:
+                lines = f"{self.source}:{self.line[second]}: index {index[second]} is also on line"
+                advice = "indexes must be unique; for several logs in one file, use --order time"
+                raise HistoryError(f"{lines} {self.line[first]}; {advice}")
+        self._arrange(order)
+
+    def reordered(self, order: Sequence[int]) -> "Recording":
+        """Return a recording of the same events in that order."""
+        other = copy(self)
+        other._arrange(order)
+        return other
+
+    def _arrange(self, order: Sequence[int]) -> None:
+        for name, column in self._columns().items():
+            setattr(self, name, array(column.typecode, [column[place] for place in paced(order)]))
+
+    def _paired(self) -> Pairs:
+        calls, ends, events = array("i"), array("i"), array("q")
+        nemesis = self.processes.get(NEMESIS, MISSING)
+        open_of = [MISSING] * len(self.processes)
+        called, ended, order = calls.append, ends.append, events.append
+        code, key, count = self.code, self.key, 0
+        for number, (process, what) in enumerate(zip(self.process, code, strict=True)):
+            if not number & CLOCK_READ:
+                self._look_at_clock(number)
+            if process == nemesis:
+                continue
+            operation = open_of[process]
+            if not what & TYPE:
+                if operation >= 0:
+                    self._still_open(number, calls[operation])
+                open_of[process] = count
+                called(number)
+                ended(MISSING)
+                order(count)
+                count += 1
+                continue
+            if operation < 0 or code[calls[operation]] >> TYPE_BITS != what >> TYPE_BITS:
+                self._unmatched(number, operation, calls)
+            if key is not None and key[number] != key[calls[operation]]:
+                self._unmatched(number, operation, calls)
+            open_of[process] = MISSING
+            ends[operation] = number
+            if what & TYPE != INFO:
+                order(~operation)
+        return Pairs(calls, ends, events)
+
+    def _look_at_clock(self, number: int) -> None:
+        if not self._meter.read_clock():
+            raise SpentError(f"{self._meter.exhausted} after {number:,} of {len(self):,} events were paired")
+
+    def _still_open(self, number: int, opened: int) -> NoReturn:
+        line, process = self.line[number], self.process_of(number)
+        raise HistoryError(
+            f"{self.source}:{line}: process {process} invokes {self.f_of(number)} while its {self.f_of(opened)} of "
+            f"line {self.line[opened]} is still open; a process has one operation at a time, and a new number after an "
+            "info"
+        )
+
+    def _unmatched(self, number: int, operation: int, calls: "Integers") -> NoReturn:
+        """Raise for a completion that does not match its invocation."""
+        kind = [*TYPES][self.code[number] & TYPE]
+        where = f"{self.source}:{self.line[number]}: process {self.process_of(number)} completes"
+        where += f" {self.f_of(number)} ({kind})"
+        if operation < 0:
+            raise HistoryError(f"{where} but has no open invocation")
+        opened = calls[operation]
+        line = self.line[opened]
+        if self.f_of(number) != self.f_of(opened):
+            raise HistoryError(f"{where} but line {line} invoked {self.f_of(opened)}; a completion repeats f")
+        keys = f"on key {self.key_of(number)!r} but line {line} invoked it on {self.key_of(opened)!r}"
+        raise HistoryError(f"{where} {keys}; a completion repeats key")
+
+    def f_of(self, number: int) -> str:
+        """Return the operation name of an event."""
+        name: str = [*self.names][self.code[number] >> TYPE_BITS]
+        return name
+
+    def process_of(self, number: int) -> int | str:
+        """Return the process of an event."""
+        process: int | str = [*self.processes][self.process[number]]
+        return process
+
+    def key_of(self, number: int) -> Key:
+        """Return the key of an event."""
+        return None if self.key is None else self.key_values[self.key[number]]
+
+    def is_chronological(self) -> bool:
+        return all(map(le, self.time, islice(self.time, 1, None)))
+
+    def disorder(self) -> str:
+        """Return a note about times that run backwards, or "" if there is none to make."""
+        latest, worst, count = -1 << 63, 0, 0
+        for time in () if self.is_chronological() else self.time:
+            if time == MISSING:
+                continue
+            if time >= latest:
+                latest = time
+            elif latest - time > NOTED_NS:
+                count += 1
+                worst = max(worst, latest - time)
+        if not count:
+            return ""
+        are = "1 event is" if count == 1 else f"{count} events are"
+        return (
+            f"{are} stamped more than 1 ms before an earlier one, up to {worst / 1e6:.1f} ms; "
+            "events are ordered as in the file, not by time"
+        )
+
+
+def _shown(value: object) -> str:
+    """Return the value for a message, shortened."""
+    text = repr(value)
+    return text if len(text) <= LONGEST_SHOWN else f"{text[:LONGEST_SHOWN]}..."

@@ -1,0 +1,1 @@
+"""Run kernels as plain Python, or compile them with numba."""

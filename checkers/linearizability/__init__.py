@@ -1,0 +1,1 @@
+"""Linearizability checking. Start reading at `wing_gong`: every other engine is tested against it."""

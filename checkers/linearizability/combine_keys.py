@@ -1,0 +1,42 @@
+"""Combine the results of single keys into the result of a history."""
+
+from collections.abc import Sequence
+
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import one_line, shown_key
+from splitbrain.checkers.linearizability.batch import ValidKeys
+from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
+
+
+def refuted_reason(violation: Violation, keys: str = "") -> str:
+    """Return the reason of an invalid result; `keys` says how many keys are."""
+    return f"not linearizable. {violation.statement}{keys}"
+
+
+def merged(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:
+    """Return one result for all keys, given those that follow the `first` ones."""
+    engines = {(result.engine, result.why) for result in results}
+    if first:
+        engines.add((first.decision.engine, first.decision.why))
+    count = len({result.key for result in results}) + (first.count if first else 0)
+    verdict = merge(result.verdict for result in results)
+    worst = [result for result in results if result.verdict is verdict]
+    checked = f"{keys} keys" if count == keys else f"{count} checked keys, of {keys} in all"
+    if verdict is Verdict.VALID:
+        reason = valid_reason(len(history), keys)
+    elif worst[0].violation is not None:
+        reason = refuted_reason(worst[0].violation, f" {len({result.key for result in worst})} of {checked}.")
+    else:
+        reason = f"key {one_line(shown_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
+    whole = Result(
+        verdict=verdict,
+        reason=reason,
+        engine="+".join(sorted({engine for engine, _ in engines})),
+        why="; ".join(sorted(f"{engine}, since {why}" for engine, why in engines)),
+        operations=len(history),
+        steps=sum(result.steps for result in results),
+        violation=worst[0].violation,
+        keys=tuple(results),
+        question=next((result.question for result in worst if result.question), ""),
+    )
+    return whole._after_keys(first) if first else whole

@@ -1,0 +1,1 @@
+"""Reduce a history that is not linearizable to a small counterexample. Start reading at `find`."""

@@ -1,0 +1,1 @@
+"""Check queues and stacks of unique values without a search. Start reading at `engine`."""

@@ -1,0 +1,1 @@
+"""The optimized search, for any model. Start reading at `engine`."""

@@ -1,0 +1,1 @@
+"""Draw counterexamples and dependency cycles as SVG."""

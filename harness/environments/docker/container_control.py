@@ -1,0 +1,126 @@
+"""Containers that the engine starts, kills and pauses as a whole: blocking calls of the Docker SDK, given a client.
+
+Nothing is known of what is inside, so no signal can be sent from there, and process 1 would ignore some of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.agent.measurements import CpuQuota
+from splitbrain.harness.agent.supervisor import MOST_LOG_BYTES, shorten_log
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+_STOP_S = 10
+
+
+@dataclass(frozen=True, slots=True)
+class ProgramSpec:
+    """A container without a network of its own: it joins that of `pod`, and has its volumes."""
+
+    name: str
+    image: str
+    pod: str
+    command: Sequence[str]
+    variables: Mapping[str, str]
+    directory: str
+    labels: Mapping[str, str]
+
+
+def create_program(client: DockerClient, spec: ProgramSpec) -> None:
+    """Create the container, with the image's own entry point, command and user where the spec has none."""
+    client.containers.create(
+        spec.image,
+        list(spec.command) or None,
+        name=spec.name,
+        labels=dict(spec.labels),
+        environment=dict(spec.variables),
+        working_dir=spec.directory,
+        network_mode=f"container:{spec.pod}",
+        volumes_from=[spec.pod],
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ProgramState:
+    """The state of a container; `pid` is that of its first process on the engine's machine."""
+
+    pid: int | None
+    paused: bool
+    exit_code: int | None = None
+    """128 + N after signal N. None while it runs, and before its first start."""
+
+
+def state_of(client: DockerClient, name: str) -> ProgramState:
+    """Return the state of the container."""
+    state = client.api.inspect_container(name)["State"]
+    has_ended = not state["Pid"] and state["Status"] != "created"
+    return ProgramState(state["Pid"] or None, state["Paused"], state["ExitCode"] if has_ended else None)
+
+
+def start(client: DockerClient, name: str) -> None:
+    """Start the container, unless it is running."""
+    client.api.start(name)
+
+
+def kill(client: DockerClient, name: str) -> bool:
+    """SIGKILL everything in the container, paused or not, and return whether it was running."""
+    from docker.errors import APIError
+
+    resume(client, name)
+    try:
+        client.api.kill(name)
+    except APIError as error:
+        if "is not running" not in str(error):
+            raise
+        return False
+    client.api.wait(name, condition="not-running")
+    return True
+
+
+def stop(client: DockerClient, name: str) -> None:
+    """Stop the container with its own stop signal, and kill it if that takes too long."""
+    resume(client, name)
+    client.api.stop(name, timeout=_STOP_S)
+
+
+def pause(client: DockerClient, name: str) -> bool:
+    """Freeze everything in the container, and return whether it was running."""
+    if not (state := state_of(client, name)).paused and state.pid:
+        client.api.pause(name)
+    return state.pid is not None
+
+
+def resume(client: DockerClient, name: str) -> None:
+    """Let the container continue, if it is paused."""
+    if state_of(client, name).paused:
+        client.api.unpause(name)
+
+
+def cpu_quota(client: DockerClient, name: str) -> CpuQuota:
+    """Return the CPU quota of the container, and for how long it has been throttled."""
+    limits: dict[str, Any] = client.api.inspect_container(name)["HostConfig"]
+    statistics: dict[str, Any] = client.api.stats(name, stream=False, one_shot=True)
+    quota_ms = 100 * max(0, limits["CpuQuota"]) / (limits["CpuPeriod"] or 100_000)
+    return CpuQuota(quota_ms, statistics["cpu_stats"]["throttling_data"]["throttled_time"] // 1_000_000)
+
+
+def save_log(client: DockerClient, name: str, target: Path) -> None:
+    """Write what the container has printed to a file: of a long log, the beginning and the end."""
+    target.write_bytes(b"")
+    with target.open("ab", buffering=0) as file:
+        for chunk in client.api.logs(name, stream=True, follow=False):
+            file.write(chunk)
+            if file.tell() > MOST_LOG_BYTES:
+                shorten_log(target)
+
+
+def last_line(client: DockerClient, name: str) -> str | None:
+    """Return the last line that the container printed; None if it printed nothing."""
+    lines = client.api.logs(name, tail=1).decode(errors="replace").split("\n")
+    return next((line.strip() for line in reversed(lines) if line.strip()), None)

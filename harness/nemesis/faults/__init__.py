@@ -1,0 +1,1 @@
+"""The built-in faults. Each implements the contract in `harness.nemesis.fault`."""

@@ -1,0 +1,39 @@
+"""The assertion that a history is linearizable."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.linearizability.check import check
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.result import Verdict
+
+VIOLATION = "splitbrain_violation"
+"""The attribute by which the error tells the pytest plugin what to draw."""
+
+
+def assert_linearizable(
+    history: History | Iterable[Operation], model: Model | str = "register", *, seconds: float | None = None
+) -> None:
+    """Raise AssertionError unless some order of the operations respects real time and satisfies the model.
+
+    The message has the shortest failing window, and why its marked operation cannot be placed. The assertion also fails
+    if the verdict is unknown: if `seconds` did not suffice, or if nothing completed, since a recorder that recorded
+    nothing must not make a test pass. Raises HistoryError and ModelError for malformed input.
+    """
+    __tracebackhide__ = True
+    result = check(history, model, budget=Budget(seconds=seconds))
+    if result.verdict is not Verdict.VALID:
+        name = model if isinstance(model, str) else model.name
+        if result.anomaly is not None:
+            error = AssertionError(f"{result.reason}\n{result.anomaly.table()}")
+        elif result.violation is None:
+            error = AssertionError(f"not known to be linearizable as a {name}: {result.reason}")
+        else:
+            error = AssertionError(
+                f"not linearizable as a {name}: {result.violation.misfit}\n{result.violation.table()}"
+            )
+        vars(error)[VIOLATION] = result.violation or result.anomaly
+        raise error

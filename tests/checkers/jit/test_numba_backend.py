@@ -1,0 +1,84 @@
+"""Checks without cached machine code: the first one, those where numba can cache nothing, and those where it is off."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from splitbrain.checkers import Budget, Operation, check
+from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.jit.loader import compiled
+
+
+def double(number):
+    return 2 * number
+
+
+def test_loops_are_compiled_all_the_same(monkeypatch):
+    numba = pytest.importorskip("numba")
+    from splitbrain.checkers.jit.numba_backend import _cached
+
+    def refuse(locator):
+        raise PermissionError
+
+    monkeypatch.setattr("numba.core.caching._CacheLocator.ensure_cache_path", refuse)
+    with pytest.raises(RuntimeError, match="no locator"):
+        numba.njit(cache=True)(double)
+    assert _cached(double)(21) == 42
+
+
+def test_the_search_is_interpreted_if_the_compiler_is_switched_off():
+    pytest.importorskip("numba")
+    program = """
+import numba
+from splitbrain.checkers import Operation, check
+assert check([Operation(f="acquire", call_time=0, return_time=1)], "mutex", engine="search").verdict == "valid"
+"""
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"NUMBA_DISABLE_JIT": "1"}, check=True)
+
+
+def test_a_short_history_does_not_wait_for_the_compiler(monkeypatch):
+    pytest.importorskip("numba")
+    monkeypatch.setattr("splitbrain.checkers.jit.numba_backend.Compiled.has_search", False)
+    failed = [Operation(f="write", value=5, status="fail", call_time=n, return_time=n) for n in range(10)]
+    result = check([*failed, Operation(f="read", call_time=20, return_time=21)], "cas-register")
+    assert (result.verdict, result.engine) == ("valid", "walk")
+
+
+@pytest.fixture
+def slow_compiler(monkeypatch):
+    """Return a clock on which a compilation takes an hour and all else no time. The first pass of a check compiles."""
+    numba = pytest.importorskip("numba")
+    from numba.core import event
+
+    assert compiled() is not None
+    uncompiled, compilations = numba.njit(double), event.RecordingListener()
+
+    def compiling(items):
+        uncompiled(21)
+        return items
+
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.paced", compiling)
+    monkeypatch.setattr("splitbrain.checkers.transactions.kernels.dependencies.paced", compiling)
+    with event.install_listener("numba:compile", compilations):
+        yield lambda: 3600 * len(compilations.buffer)
+    assert uncompiled.signatures
+
+
+ONE_UPDATE = {
+    "register": Operation(f="write", value=1, call_time=0, return_time=1),
+    "list-append": Operation(f="txn", value=[["append", "x", 1]], call_time=0, return_time=1),
+}
+
+
+@pytest.mark.parametrize("model", ONE_UPDATE)
+def test_compilation_does_not_count_against_the_budget(model, slow_compiler):
+    assert check([ONE_UPDATE[model]], model, budget=Budget(seconds=1), clock=slow_compiler).verdict == "valid"
+
+
+@pytest.mark.parametrize("model", ONE_UPDATE)
+def test_compilation_counts_against_the_deadline_of_a_running_meter(model, slow_compiler):
+    assert check([ONE_UPDATE[model]], model, meter=Meter(Budget(seconds=1), slow_compiler)).verdict == "unknown"

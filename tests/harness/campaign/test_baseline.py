@@ -1,0 +1,190 @@
+"""A baseline excuses only the failures that it lists, and only where they were accepted."""
+
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.campaign import baseline
+from splitbrain.harness.campaign.compare import compare
+from splitbrain.harness.campaign.gate import decide
+from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.catalogue.option_aliases import Spellings
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.testing.definition import define_case
+from support.campaigns import CELL, STALE, accepting, summary
+
+LOST = Signature("linearizable", "lost write")
+LEGACY = Signature("linearizable", "no order explains it", "read after write")
+
+
+@pytest.fixture
+def failed(rows):
+    """A function: a fully checked run of this release with these failures, in a cell with these changes."""
+
+    def row(*signatures, is_fully_checked=True, **changes):
+        fields = {"signatures": signatures, "legacy_signatures": (LEGACY,), "is_fully_checked": is_fully_checked}
+        return rows("invalid", signature=signatures[0], cell=msgspec.structs.replace(CELL, **changes), **fields)
+
+    return row
+
+
+@pytest.fixture
+def accept(tmp_path):
+    """A function: the baseline of these runs, written to a file and read again."""
+
+    def written(*accepted, before=baseline.EMPTY):
+        baseline.write(tmp_path / "known.json", accepted, before)
+        return baseline.read(tmp_path / "known.json")
+
+    return written
+
+
+@pytest.mark.parametrize("change", [{"system": "kv.py"}, {"workload": "set"}, {"tuning": "a=1"}, {"mutant": "Q1"}])
+def test_a_failure_is_accepted_only_in_its_scope(failed, accept, change):
+    decision = decide([failed(STALE), failed(STALE, **change)], Gate(), accept(failed(STALE)))
+    assert (decision.verdict, decision.new_failures) == (Verdict.INVALID, 1)
+    assert [(group.known, group.count) for group in decision.failures] == [(False, 1), (True, 1)]
+
+
+def test_other_axes_and_spellings_do_not_matter(failed, accept):
+    known = accept(failed(STALE, system=str(Path.cwd() / "kv.py"), tuning="a=1,b=2"))
+    assert decide([failed(STALE, system="./kv.py", tuning="b=2,a=1", nodes=5)], Gate(), known).passed
+
+
+DB = """
+from splitbrain import System
+
+class Db(System):
+    workloads = ("register", "set")
+    settings = {"sync": ("yes", "no"), "reads": ("leader", "any")}
+"""
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_same"),
+    [
+        ({"system": "db.py"}, {"system": "./db.py:Db"}, True),
+        ({"system": "two.py:Db"}, {"system": "two.py:Other"}, False),
+        ({"system": "db.py"}, {"system": "two.py:Db"}, False),
+        ({"system": "db.py"}, {"system": "db.py", "workload": "register"}, True),
+        ({"system": "db.py"}, {"system": "db.py", "workload": "set"}, False),
+        ({"system": "db.py"}, {"system": "db.py", "tuning": "sync=yes"}, True),
+        ({"system": "db.py"}, {"system": "db.py", "tuning": "sync=no"}, False),
+        ({"system": "db.py", "tuning": "sync=yes"}, {"system": "db.py", "tuning": "sync=no"}, False),
+        ({"system": "db.py", "tuning": "sync=no"}, {"system": "db.py", "tuning": "reads=leader,sync=no"}, True),
+        ({"system": "db.py", "tuning": "sync=yes,sync=no"}, {"system": "db.py", "tuning": "sync=no,sync=yes"}, False),
+        ({}, {"tuning": "reads=quorum"}, True),
+        ({}, {"tuning": "random"}, False),
+        ({}, {"tuning": "snapshot-entries=100000"}, False),  # the default only of real nodes
+        ({"tuning": "snapshot_entries=5"}, {"tuning": "snapshot-entries=5"}, True),
+    ],
+)
+def test_options_match_if_they_select_the_same(failed, accept, tmp_path, monkeypatch, one, other, is_same):
+    monkeypatch.chdir(tmp_path)
+    Path("db.py").write_text(DB)
+    Path("two.py").write_text(f"{DB}\nclass Other(Db): ...")
+
+    def run(options):
+        system = options.get("system", "raft")
+        workload = options.get("workload") or SYSTEMS.find(system).workloads[0]
+        test = msgspec.structs.replace(define_case(seed=1, env="sim"), system=system, workload=workload)
+        return msgspec.structs.replace(failed(STALE, **options), spellings=test.spellings())
+
+    for accepted, later in ((run(one), run(other)), (run(other), run(one))):
+        assert decide([later], Gate(), accept(accepted)).passed == is_same
+
+
+def test_a_default_that_has_changed_is_another_tuning(failed, accept):
+    def run(default, **options):
+        return msgspec.structs.replace(failed(STALE, **options), spellings=Spellings(default_tuning=(default,)))
+
+    assert not decide([run("sync=no")], Gate(), accept(run("sync=yes", tuning="sync=yes"))).passed
+
+
+def test_a_known_failure_does_not_hide_a_new_one_in_the_same_run(failed, accept):
+    decision = decide([failed(STALE, LOST)], Gate(), accept(failed(STALE)))
+    assert [(group.signature, group.known) for group in decision.failures] == [(LOST, False)]
+
+
+def test_a_run_with_known_failures_is_evidence_only_if_it_was_fully_checked(failed, accept):
+    known = accept(failed(STALE))
+    assert decide([failed(STALE)], Gate(), known).passed
+    assert decide([failed(STALE, is_fully_checked=False)], Gate(), known).verdict is Verdict.UNKNOWN
+    (notice,) = decide([failed(STALE), failed(STALE, is_fully_checked=False)], Gate(), known).notices
+    assert "not fully checked" in notice
+
+
+def test_an_entry_is_unused_only_if_its_scope_was_tested(rows, failed, accept):
+    known = accept(failed(STALE), failed(LOST, workload="set"))
+    assert decide([rows()], Gate(), known).gone == [STALE]
+
+
+def test_an_old_baseline_keeps_its_meaning_until_it_is_rewritten(rows, failed, accept):
+    old, later = accepting(LEGACY), [rows(), failed(LOST), failed(STALE, workload="set"), rows(cell=CELL)]
+    assert decide(later, Gate(), old).new_failures == 0
+    assert decide(later, Gate(), accept(failed(STALE), before=old)).new_failures == 2
+
+
+def test_a_failure_accepted_from_an_old_run_matches_when_it_recurs(rows, failed, accept):
+    old_run = rows("invalid", signature=LEGACY)
+    decision = decide([failed(STALE), failed(STALE, workload="set")], Gate(), accept(old_run))
+    assert decision.new_failures == 1
+    comparison = compare([old_run], [failed(STALE, LOST)])
+    assert ([group.signature for group in comparison.new], comparison.gone) == ([LOST], [])
+
+
+WORKLOAD = """
+import os
+from splitbrain import Completion, ObjectWorkload, check
+
+class Faulty(ObjectWorkload):
+    '''Stands for a store without versions, and checks its keys one by one.'''
+    calls, has_readers = ["read", "write"], True
+    log = {}
+
+    def choose(self, random, worker, number):
+        return "write", number
+
+    async def call(self, client, operation):
+        await client.call("read", 0)  # takes time, so that operations overlap
+        bugs, log = os.environ["BUGS"], self.log.setdefault(operation.key, [])
+        if operation.f == "write":
+            log.append((operation.time, operation.value))
+            return Completion("ok")
+        until = operation.time - 30e6 * ("stale" in bugs)
+        since = 2.6e9 if "lose" in bugs and operation.time > 2.6e9 else 0
+        return Completion("ok", value=next((value for time, value in reversed(log) if since <= time <= until), None))
+
+    def check(self, history, budget):
+        results = (check(key, "register", budget=budget) for key in history.by_key())
+        return next((result for result in results if result.verdict != "valid"), None) or check(history, "register")
+"""
+
+
+def test_an_accepted_stale_read_does_not_excuse_data_loss(splitbrain, monkeypatch):
+    Path("faulty.py").write_text(WORKLOAD)
+
+    def gate(bugs, seed, *options):
+        monkeypatch.setenv("BUGS", bugs)
+        words = ["--env", "sim", "--nodes", 1, "--nemesis", "none", "--workload", "faulty.py", "--time-limit", 2]
+        words += ["--seeds", f"{seed}..{seed}", "--shrink-budget", 0, "--store", bugs + str(seed)]
+        code, out, err = splitbrain("campaign", *words, "--gate", "--json", *options)
+        decision = summary(out)["gate"]
+        return code, [group["signature"]["rule"] for group in decision["failures"] if not group["known"]], err
+
+    assert gate("stale", 1, "--write-baseline", "known.json")[:2] == (1, ["stale read"])
+    assert gate("stale", 2, "--baseline", "known.json")[:2] == (0, [])
+    spelled = ("--workload", "faulty.py:Faulty", "--tuning", "reads=quorum")
+    assert gate("stale", 3, "--baseline", "known.json", *spelled)[:2] == (0, [])
+    assert gate("stale,lose", 2, "--baseline", "known.json")[:2] == (1, ["lost write"])
+
+    old = {"baseline": 1, "every_check": True, "failures": [{"signature": msgspec.to_builtins(LEGACY)}]}
+    Path("old.json").write_text(json.dumps(old))
+    _, new, err = gate("stale", 3, "--baseline", "old.json")
+    assert new == []
+    assert "old.json has unscoped entries" in err
+    assert "--write-baseline old.json" in err

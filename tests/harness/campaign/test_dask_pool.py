@@ -1,0 +1,167 @@
+"""Runs on dask.distributed: the same verdicts as on one machine, also when a worker is killed in the middle."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib.util import find_spec
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.campaign.pool import RunLimits, Task
+from splitbrain.harness.catalogue.cells import Cell
+from splitbrain.harness.catalogue.run_files import Assignment, load_row
+from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
+from support.waiting import eventually
+
+# Importing it takes half a second, and every process of tests imports this file.
+pytestmark = pytest.mark.skipif(
+    find_spec("distributed") is None, reason="dask.distributed is not installed: pip install distributed"
+)
+
+DEADLINE_S = 120.0
+
+
+def daemon(log: Path, *words: object) -> subprocess.Popen[bytes]:
+    """A scheduler or a worker of dask."""
+    command = [sys.executable, "-m", "distributed.cli.dask_" + str(words[0]), *map(str, words[1:])]
+    with log.open("ab") as file:
+        return subprocess.Popen(command, stdout=file, stderr=file, cwd=log.parent, env={**os.environ})
+
+
+@pytest.fixture
+def cluster(tmp_path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]]]:
+    """The address of a scheduler, and the processes of it and its two workers."""
+    log, described = tmp_path / "dask.log", tmp_path / "scheduler.json"
+    processes = [
+        daemon(log, "scheduler", "--host", "127.0.0.1", "--port", "0", "--no-dashboard", "--scheduler-file", described)
+    ]
+    try:
+        eventually(f"a scheduler, see {log}", lambda: described.exists() and described.read_text(), DEADLINE_S)
+        address = json.loads(described.read_text())["address"]
+        for name in ("a", "b"):
+            words = ("--nthreads", "1", "--no-nanny", "--no-dashboard", "--name", name, "--local-directory", tmp_path)
+            processes.append(daemon(log, "worker", address, *words))
+        eventually(f"two workers, see {log}", lambda: log.read_text().count("Registered to") >= 2, DEADLINE_S)
+        yield address, processes
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait(DEADLINE_S)
+
+
+def places(found):
+    made = {(run["cell"], run["seed"]): (run["verdict"], run["signature"]) for run in found["runs"]}
+    assert len(made) == len(found["runs"])
+    return made
+
+
+@pytest.mark.slow
+def test_a_worker_that_is_killed_changes_no_verdict(cluster, tmp_path):
+    address, (_, *workers) = cluster
+    words = ["campaign", *SHORT, "--seeds", "1..8", "--json", "--store", tmp_path / "dask"]
+    process = started(*words, "--engine", "dask", "--scheduler", address)
+    eventually("two runs have ended", lambda: len(list(tmp_path.glob("dask/*/*/row.json"))) >= 2, DEADLINE_S, process)
+    workers[0].kill()
+    out, err = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == 0, err
+    assert sorted((seed, *end) for (_, seed), end in places(summary(out)).items()) == [
+        (seed, "valid", None) for seed in range(1, 9)
+    ]
+
+
+@pytest.mark.slow
+def test_a_scheduler_that_dies_ends_the_campaign_in_one_line_and_it_can_be_resumed(cluster, tmp_path):
+    address, (scheduler, *_) = cluster
+    words = ["campaign", *SHORT, "--seeds", "1..8", "--json", "--store", tmp_path / "dask"]
+    process = started(*words, "--engine", "dask", "--scheduler", address)
+    eventually("two runs have ended", lambda: len(list(tmp_path.glob("dask/*/*/row.json"))) >= 2, DEADLINE_S, process)
+    scheduler.kill()
+    out, err = process.communicate(timeout=DEADLINE_S)
+    campaign = the_campaign(tmp_path / "dask")
+    assert (process.returncode, out) == (2, ""), err
+    assert "Traceback" not in err, err
+    assert f"to resume: splitbrain campaign {campaign} --resume" in err
+    assert err.splitlines()[-1] == f"splitbrain: the scheduler at {address} is gone; nothing is proven"
+    rest = started(*words, "--resume")
+    found = summary(rest.communicate(timeout=DEADLINE_S)[0])
+    assert found["counts"]["valid"] == len(places(found)) == 8
+
+
+def test_a_failure_comes_home_whole(splitbrain):
+    mixed = [*BROKEN[:-1], "none,C1", "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}"]
+    from distributed import LocalCluster
+
+    threads = {"processes": False, "n_workers": 1, "threads_per_worker": 2, "dashboard_address": None}
+    with LocalCluster(**threads, protocol="tcp", host="127.0.0.1") as cluster:
+        scheduler = cluster.scheduler_address
+        code, out, _ = splitbrain("campaign", *mixed, "--engine", "dask", "--scheduler", scheduler, "--json")
+    assert code == 1
+    for run in summary(out)["runs"]:
+        directory = Path(run["run"])
+        row = load_row(directory)
+        assert row.verdict == run["verdict"]
+        broken = run["verdict"] == "invalid"
+        assert (row.keeps, (directory / "history.jsonl").exists()) == (("all", True) if broken else ("results", False))
+        assert (directory / "n1" / "trace.jsonl").exists() == broken
+        assert (directory / "results.json").exists()
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_where_no_scheduler_answers_it_is_one_line(splitbrain, monkeypatch):
+    from splitbrain.harness.campaign import dask_pool
+
+    monkeypatch.setattr(dask_pool, "_START_S", 1)
+    code, out, err = splitbrain(
+        *("campaign", *SHORT, "--seeds", "1", "--engine", "dask", "--scheduler", "tcp://127.0.0.1:1")
+    )
+    assert (code, out) == (254, "")
+    begun, said = err.splitlines()
+    assert begun == "connecting to the scheduler at tcp://127.0.0.1:1"
+    assert said.startswith("splitbrain: --scheduler tcp://127.0.0.1:1: no scheduler answers")
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_a_scheduler_without_workers_is_one_line(splitbrain, monkeypatch):
+    from distributed import LocalCluster
+
+    from splitbrain.harness.campaign import dask_pool
+
+    monkeypatch.setattr(dask_pool, "_START_S", 1)
+    with LocalCluster(processes=False, n_workers=0, dashboard_address=None, protocol="tcp", host="127.0.0.1") as none:
+        address = none.scheduler_address
+        code, out, err = splitbrain("campaign", *SHORT, "--seeds", "1", "--engine", "dask", "--scheduler", address)
+    assert (code, out) == (254, "")
+    assert err.splitlines()[-1] == f"splitbrain: --scheduler {address}: it has no workers; start some"
+
+
+def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_path):
+    """Then dask calls it lost until another worker has made it."""
+    from splitbrain.harness.campaign import dask_pool
+
+    assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
+    task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
+    packed = dask_pool.pack(dask_pool.RemoteRun(Rows()("valid"), {"results.json": b"{}"}))
+    future = SimpleNamespace(status="lost", exception=lambda: None, result=lambda: packed)
+    assert dask_pool._bring_home(task, future, client=None).verdict == "valid"
+    assert (tmp_path / "results.json").exists()
+
+
+def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
+    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.catalogue.row_builder import row_of_killed
+    from splitbrain.harness.run import check_state
+
+    assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
+    task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
+    check_state.reserve(tmp_path)
+    (tmp_path / "history.jsonl").symlink_to("/dev/full")
+    packed = dask_pool.pack(dask_pool.RemoteRun(Rows()("invalid"), {"history.jsonl": b"{}", "results.json": b"{}"}))
+    with pytest.raises(OSError, match="No space left"):
+        dask_pool._bring_home(task, SimpleNamespace(exception=lambda: None, result=lambda: packed), client=None)
+    assert row_of_killed(tmp_path, tmp_path, assignment).may_hide_failure

@@ -1,0 +1,69 @@
+"""Temporary directories whose owners were killed."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
+
+PREFIX = "splitbrain-test-"
+
+
+def removed() -> list[str]:
+    """Return what `remove_abandoned` reports."""
+    lines: list[str] = []
+    remove_abandoned(PREFIX, lines.append)
+    return lines
+
+
+_OWNER = f"""
+import sys
+from splitbrain.harness.environments.temporary_directories import Scratch
+scratch = Scratch({PREFIX!r})
+(scratch.path / "file").touch()
+print(scratch.path, flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.fixture(autouse=True)
+def _own_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+
+def test_a_directory_is_removed_only_after_its_owner_has_died() -> None:
+    with subprocess.Popen([sys.executable, "-c", _OWNER], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+        assert owner.stdout is not None
+        path = Path(owner.stdout.readline().decode().strip())
+        assert removed() == []
+        owner.send_signal(signal.SIGKILL)
+        owner.wait(timeout=30)
+    assert path.is_dir()
+    assert removed() == [f"removed {path}, left by a harness that died"]
+    assert not path.exists()
+
+
+def test_an_empty_directory_is_kept_because_it_may_be_new(tmp_path: Path) -> None:
+    (tmp_path / f"{PREFIX}new").mkdir()
+    assert removed() == []
+
+
+def test_files_links_and_other_names_are_kept(tmp_path: Path) -> None:
+    (tmp_path / f"{PREFIX}file").write_text("kept")
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other" / "file").write_text("kept")
+    (tmp_path / f"{PREFIX}link").symlink_to(tmp_path / "other")
+    assert removed() == []
+    assert (tmp_path / "other" / "file").exists()
+
+
+def test_an_owner_can_remove_its_directory() -> None:
+    scratch = Scratch(PREFIX)
+    (scratch.path / "file").touch()
+    scratch.remove()
+    assert not scratch.path.exists()

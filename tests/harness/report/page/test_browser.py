@@ -1,0 +1,126 @@
+"""The page in a real browser: it opens without a request or an error, and does what a reader asks of it."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from statistics import median
+from typing import TYPE_CHECKING, Literal
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+
+from splitbrain.harness.report.page.collect import report
+from support import ROOT
+from support.browser_page import VIEW, Opened
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser
+
+
+CAUSES = {
+    "stale_read": ("no single correct copy", "leader-in-minority n", "Linearizable Reads", "cannot be placed"),
+    "lost_write": ("no single correct copy", "partition:leader n", "Replies Follow Application", "cannot be placed"),
+    "standstill": ("the cluster did not recover", "Last success", "Last commit", "Last faults", "timed out"),
+}
+"""What the first screen says: the cause, the faults, and the operations that show it."""
+
+
+def written(run: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    target = tmp_path_factory.mktemp("page") / "report.html"
+    target.write_text(report(run).page())
+    return target
+
+
+@pytest.fixture(scope="module")
+def path(stale_read: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return written(stale_read, tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def opened(browser: Browser, path: Path) -> Iterator[Opened]:
+    """One page for all tests that only zoom, search and hover."""
+    one = Opened(browser, path)
+    yield one
+    one.close()
+
+
+@pytest.mark.parametrize("name", CAUSES)
+def test_the_cause_is_seen_without_scrolling(
+    browser: Browser, name: str, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    opened = Opened(browser, written(request.getfixturevalue(name), tmp_path_factory))
+    tops = {text: opened.top_of(text) for text in CAUSES[name]}
+    if name != "standstill":
+        tops["picture"] = opened.page.locator("svg.violation rect").last.bounding_box()["y"]
+    assert {text: top for text, top in tops.items() if top > VIEW["height"] - 20} == {}
+    opened.close()
+
+
+def test_whatever_a_history_says_is_only_text(browser: Browser, tmp_path: Path) -> None:
+    hostile = "<img src=x onerror=alert(1)><script>alert(2)</script>\u202eevil" + "x" * 5000
+    event = {"process": 0, "f": hostile, "key": hostile}
+    ends = {"type": "ok", "value": hostile, "time": 2_000_000_000, "index": 1}
+    lines = [event | {"type": "invoke", "value": hostile, "time": 1_000_000_000, "index": 0}, event | ends]
+    (tmp_path / "h.jsonl").write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+    (tmp_path / "h.html").write_text(report(tmp_path / "h.jsonl").page())
+    opened = Opened(browser, tmp_path / "h.html")
+    opened.page.evaluate("showTooltip(details(0), 10, 10)")
+    assert "<img src=x onerror=alert(1)><script>alert(2)</script>\\u202eevil" in opened.page.inner_text("#tooltip")
+    assert opened.page.locator("img").count() == 0
+    opened.close()
+
+
+def test_search_counts_what_matches(opened: Opened) -> None:
+    opened.page.fill("#search", "key:0 type:read")
+    wanted = opened.page.evaluate(
+        "operations.f.filter((f, i) => textOf(f) === 'read' && textOf(operations.key[i]) === '0').length"
+    )
+    assert opened.page.inner_text("#found").startswith(f"{wanted} of ")
+
+
+def test_keys_zoom_pan_and_name_the_next_operation(opened: Opened) -> None:
+    length = "axis.end - axis.begin"
+    whole = opened.page.evaluate(length)
+    opened.page.focus("#timeline")
+    opened.page.keyboard.press("+")
+    assert opened.page.evaluate(length) == pytest.approx(whole / 2)
+    opened.page.keyboard.press("n")
+    assert "operation" in opened.page.inner_text("#spoken")
+    opened.page.wait_for_url(re.compile("#."))  # a link to what is shown
+    opened.page.keyboard.press("0")
+    assert opened.page.evaluate(length) == pytest.approx(whole)
+
+
+def test_hovering_tells_all_about_an_operation(opened: Opened) -> None:
+    opened.page.click("#jump")
+    place = "(() => { const i = page.window.operations[0]; return [axis.x(operations.call[i], "
+    place += "document.getElementById('timeline').clientWidth) + 1, topOf(rows.of[i]) + ROW / 2]; })()"
+    x, y = opened.page.evaluate(place)
+    opened.page.hover("#timeline", position={"x": x, "y": y})
+    told = opened.page.inner_text("#tooltip")
+    assert opened.page.evaluate("headline(page.window.operations[0])") in told
+    assert "process" in told
+    assert "line" in told
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_it_is_accessible(browser: Browser, path: Path, scheme: Literal["light", "dark"]) -> None:
+    opened = Opened(browser, path, scheme)
+    found = Axe().run(opened.page).response["violations"]
+    opened.page.close()
+    assert [(one["id"], one["nodes"][0]["html"]) for one in found if one["impact"] in ("serious", "critical")] == []
+
+
+@pytest.mark.slow
+def test_fifty_thousand_operations_are_drawn_within_their_time() -> None:
+    command = [sys.executable, "benchmarks/report.py", "--operations", "50000"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=True)
+    found = json.loads(done.stdout)
+    assert found["mb"] <= 5
+    assert found["drawn_cpu_ms"] <= 1000
+    assert median(found["step_cpu_ms"]) <= 50

@@ -1,0 +1,139 @@
+"""The page of a run, read as text: what it says, and that nothing in a history can become markup."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from splitbrain.harness.catalogue.saved_run import read_results
+from splitbrain.harness.report.page.collect import report
+from splitbrain.harness.report.page.columns import thinned
+from splitbrain.harness.report.page.data import PageData
+from splitbrain.harness.workloads.register import Register
+
+HOSTILE = '</script><script>alert(1)</script>" onload="alert(2)" \u202egnirts\u2066 &lt;b&gt;'
+
+
+def data_of(page: str) -> PageData:
+    """The data as the script reads it."""
+    found = re.search(r'<script type="application/json" id="data">(.*?)</script>', page, re.DOTALL)
+    assert found
+    return msgspec.json.decode(found[1], type=PageData)
+
+
+def history(path: Path, *operations: tuple[int, str, object, object, str]) -> Path:
+    """Write operations, one after the other, as a history file."""
+    lines = []
+    for number, (process, f, value, result, status) in enumerate(operations):
+        begin = {
+            "index": 2 * number,
+            "time": number * 10**7,
+            "type": "invoke",
+            "process": process,
+            "f": f,
+            "value": value,
+        }
+        end = begin | {"index": 2 * number + 1, "time": number * 10**7 + 10**6, "type": status, "value": result}
+        lines += [json.dumps(begin), json.dumps(end)]
+    path.write_text("\n".join(lines) + "\n")
+    return path
+
+
+def test_it_names_the_verdict_the_operations_and_the_faults_in_force(stale_read: Path) -> None:
+    made = report(stale_read)
+    page = made.page()
+    assert "no single correct copy could have given these answers" in page
+    assert "Counterexample: 2 of " in page
+    assert re.search("Faults in force</dt><dd><strong>(partition|pause|clock|kill)", page)
+    assert f"splitbrain replay {stale_read}" in page
+    assert made.data.window is not None
+    assert len(made.data.window.operations) == 2
+
+
+def test_every_operation_is_in_its_data(stale_read: Path) -> None:
+    made = report(stale_read)
+    invoked = sum(b'"invoke"' in line and b"nemesis" not in line for line in (stale_read / "history.jsonl").open("rb"))
+    assert data_of(made.page()) == made.data
+    assert len(made.data.operations.call_us) == invoked
+
+
+def test_nodes_show_who_led(stale_read: Path) -> None:
+    nodes = report(stale_read).data.nodes
+    assert [node.name for node in nodes] == ["n1", "n2", "n3", "n4", "n5"]
+    terms = sorted(reign.term for node in nodes for reign in node.reigns)
+    assert terms == sorted(set(terms)), "one leader a term"
+
+
+def test_a_run_whose_history_was_not_kept_is_shown_by_its_results(stale_read: Path, tmp_path: Path) -> None:
+    for name in ("results.json", "test.json"):
+        shutil.copy(stale_read / name, tmp_path)
+    total = json.loads((tmp_path / "results.json").read_text())["operations"]["total"]
+    page = report(tmp_path).page()
+    assert f"; {total:,} operations: " in page
+    assert "The history was not kept" in page
+
+
+def test_a_valid_history_has_no_counterexample(tmp_path: Path) -> None:
+    made = report(history(tmp_path / "h.jsonl", (0, "write", 1, 1, "ok"), (1, "read", None, 1, "ok")))
+    assert made.story.verdict == "valid"
+    assert "Counterexample" not in made.page()
+
+
+def test_values_that_would_each_precede_the_next_are_shown_as_a_cycle(tmp_path: Path) -> None:
+    operations = ((0, "write", 1, 1, "ok"), (1, "write", 2, 2, "ok"), (2, "read", None, 1, "ok"))
+    page = report(history(tmp_path / "h.jsonl", *operations)).page()
+    assert "The order of the values is a cycle" in page
+    assert "<li>1 before 2: " in page
+    assert "<li>2 before 1: " in page
+
+
+def test_a_history_cannot_add_markup(tmp_path: Path) -> None:
+    path = history(tmp_path / "h.jsonl", (0, "write", HOSTILE, HOSTILE, "ok"), (1, "read", None, "else", "ok"))
+    page = report(path).page()
+    assert "alert(1)" in page
+    assert "<script>alert" not in page
+    assert 'onload="' not in page
+    assert not re.search("[\u202a-\u202e\u2066-\u2069]", page)
+    assert page.count("</script>") == 2
+
+
+@pytest.mark.parametrize(("count", "centre"), [(10, None), (1000, None), (1000, 0), (1000, 999), (1001, 500)])
+def test_a_long_history_is_thinned_but_not_around_the_counterexample(count: int, centre: int | None) -> None:
+    places = thinned(count, centre, [1], most=100)
+    assert len(places) <= max(101, min(count, 10))
+    assert 1 in places
+    assert list(places) == sorted(set(places))
+    if centre is not None:
+        near = range(max(0, centre - 20), min(count, centre + 20))
+        assert set(near) <= set(places)
+
+
+def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = report(stale_read).page()
+    monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
+    monkeypatch.setattr(
+        "splitbrain.harness.report.page.collect._checked", lambda *_, **__: pytest.fail("it was checked")
+    )
+    assert report(stale_read).page() == page
+
+
+def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Path, tmp_path: Path) -> None:
+    shutil.copytree(stale_read, tmp_path / "run")
+    results = json.loads((stale_read / "results.json").read_text())
+    for found in results["checks"].values():
+        del found["violation"]
+    (tmp_path / "run" / "results.json").write_text(json.dumps(results))
+    new, old = report(stale_read), report(tmp_path / "run")
+    assert old.data.window == new.data.window
+    assert old.story.evidence == new.story.evidence
+    results["checks"]["invariants"]["reason"] = (  # as version 0.1.0 said it
+        "Linearizable Reads (Raft 8): n1 served a read without confirming with a majority that it still led"
+        " (n1/trace.jsonl:3, n1/trace.jsonl:28)"
+    )
+    (tmp_path / "run" / "results.json").write_text(json.dumps(results))
+    assert read_results(tmp_path / "run").signatures == read_results(stale_read).signatures

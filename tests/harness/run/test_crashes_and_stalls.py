@@ -1,0 +1,144 @@
+"""What the built-in Raft is held to besides its answers: no node crashes, and clients get on between faults."""
+
+import pytest
+
+from splitbrain import simulate
+from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.nemesis.record import Begun, Ended
+from splitbrain.harness.run.judge import Findings, judge
+from splitbrain.harness.run.node_exits import Exit
+from splitbrain.harness.testing.definition import define_case
+from splitbrain.raft_impl import register
+from splitbrain.raft_impl.core import RaftCore
+from splitbrain.raft_impl.log import Log
+from splitbrain.raft_impl.node import Node
+
+S = 10**9
+SHORT = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 4}
+
+
+def fault(name, begin_s, end_s, **asked):
+    steps = [("start", begin_s, asked), ("start", begin_s, Begun(nodes=("n1",)))]
+    steps += [("stop", end_s, None), ("stop", end_s, Ended())]
+    return [
+        {"time": at * S, "type": "info", "process": NEMESIS, "f": f"{f}-{name}", "value": value}
+        for f, at, value in steps
+    ]
+
+
+def tried(f, seconds, value=None, **outcome):
+    ends = ({"type": "invoke"}, {"type": "fail" if outcome else "ok", **outcome})
+    return [{"time": at * S + 1, "process": 0, "f": f, "key": 1, "value": value, **e} for at in seconds for e in ends]
+
+
+def judged(steps, tuning=None, **findings):
+    steps = sorted([*tried("read", [0]), *steps], key=lambda step: step["time"])
+    events = [Event(index=index, **step) for index, step in enumerate(steps)]
+    return judge(define_case(seed=1, env="sim", tuning=tuning), Findings(unserved=[], **findings), events, 1)
+
+
+@pytest.mark.parametrize(
+    ("node", "faults", "verdict"),
+    [
+        ("n1", [], "invalid"),
+        ("n1", fault("disk", 9, 12, kind="fail"), "valid"),
+        ("n1", fault("memory", 9, 12), "valid"),
+        ("n2", fault("disk", 9, 12, kind="fail"), "invalid"),
+        ("n1", fault("disk", 2, 4, kind="fail"), "invalid"),
+        ("n1", fault("disk", 12, 14, kind="fail"), "invalid"),
+        ("n1", fault("disk", 9, 12, kind="torn"), "invalid"),
+        ("n1", fault("partition", 9, 12), "invalid"),
+    ],
+)
+def test_only_a_fatal_fault_at_that_node_and_time_explains_an_exit(node, faults, verdict):
+    assert judged(faults, exits=[Exit(node, Ending(7, 1), 10 * S, 11 * S)]).checks["exits"].verdict == verdict
+
+
+@pytest.mark.parametrize("ending", [Ending(7, 0), Ending(7, 254), Ending(7, 129, "SIGHUP")])
+def test_a_node_that_others_have_ended_is_not_blamed(ending):
+    results = judged([], exits=[Exit("n1", ending, 0, S)], unrecovered="n1 does not answer")
+    assert results.verdict == results.checks["exits"].verdict == "unknown"
+
+
+def test_a_crash_counts_although_the_node_was_restarted(monkeypatch):
+    tick = Node.tick
+
+    def buggy(node, count):
+        if (node.config.node, node.boot) == ("n2", 1) and node.register.applied > 3:
+            raise KeyError("a bug")
+        tick(node, count)
+
+    monkeypatch.setattr(Node, "tick", buggy)
+    check = simulate(**SHORT, nemesis="kill:all").results.checks["exits"]
+    assert (check.verdict, check.violation.rule) == ("invalid", "a node exited by itself KeyError")
+    assert check.reason.startswith("n2 exited with status 1")
+
+
+@pytest.mark.parametrize("kind", ["fail", "full", "corrupt"])
+def test_a_node_may_exit_on_a_broken_disk(kind):
+    simulate(**SHORT, nemesis=f"disk:{kind}:one").assert_valid()
+
+
+REFUSED = tried("write", range(2, 9), 1, error="not_leader")
+
+
+@pytest.mark.parametrize(
+    ("steps", "verdict"),
+    [
+        (REFUSED, "invalid"),
+        (REFUSED + tried("read", range(2, 9)), "invalid"),
+        (REFUSED + fault("kill", 9, 10) + tried("write", [11], 1), "invalid"),
+        (tried("read", range(2, 9), error="timed out"), "invalid"),
+        (REFUSED[:10], "valid"),
+        (REFUSED + tried("write", [5], 1), "valid"),
+        (REFUSED + fault("pause", 4, 5), "valid"),
+        (REFUSED + fault("pause", 0, 20), "valid"),
+        (tried("write", [2, 30], 1, error="timed out"), "valid"),
+        (tried("write", range(2, 9), 1, error="session_expired"), "valid"),
+    ],
+)
+def test_five_seconds_of_failures_without_a_fault_are_a_stall(steps, verdict):
+    steps = fault("kill", 1, 2) + steps
+    assert judged(steps, stall_limit_s=5).checks["recovery"].verdict == verdict
+    assert judged(steps).checks["recovery"].verdict == "valid"
+
+
+def test_a_cluster_that_only_serves_reads_has_not_recovered(monkeypatch):
+    propose = RaftCore.propose
+    monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.commit < 30 else None)
+    run = simulate(**SHORT, nemesis="none")
+    assert run.verdict == "invalid"
+    assert "it serves reads, but no write" in run.reason
+
+
+@pytest.mark.parametrize("name", ["clock", "pause"])
+@pytest.mark.parametrize("reads", ["lease", "quorum"])
+def test_a_stale_read_under_leases_and_wrong_clocks_comes_with_a_caveat(name, reads):
+    results = judged(fault(name, 1, 4) + tried("write", [2], 1) + tried("read", [3]), f"reads={reads}")
+    assert results.verdict == "invalid"
+    assert ("Leases and clock faults" in results.reason) == ((name, reads) == ("clock", "lease"))
+
+
+def test_the_bank_finds_a_transaction_that_fails_halfway(monkeypatch):
+    options = {**SHORT, "rate": 200, "time_limit": 3, "workload": "bank", "nemesis": "none"}
+    simulate(**options).assert_valid()
+    monkeypatch.setattr(register, "ChainMap", lambda changed, registers: registers)
+    assert simulate(**options).results.checks["linearizable"].verdict == "invalid"
+
+
+def test_a_change_of_membership_is_not_over_while_there_are_learners():
+    nemesis = "membership:interval=1,partition:interval=1,kill:leader:lasting"
+    assert simulate(nodes=3, rate=40, time_limit=20, seed=27, nemesis=nemesis).verdict != "invalid"
+
+
+def test_all_faults_leave_a_stuck_leader_alone_until_it_is_noticed(monkeypatch):
+    propose = RaftCore.propose
+    monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.term % 5 else None)
+    verdicts = [simulate(seed=seed, nemesis="all", time_limit=40, rate=10).verdict for seed in range(8)]
+    assert verdicts.count("invalid") >= 6
+
+
+def test_a_leader_that_would_send_empty_requests_until_memory_runs_out_crashes(monkeypatch):
+    monkeypatch.setattr(Log, "batch", lambda log, first, last, _: (log.between(first, min(last, 20)), 0))
+    assert "sent again without end" in simulate(**SHORT).results.checks["exits"].reason

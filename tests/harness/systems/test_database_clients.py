@@ -1,0 +1,116 @@
+"""The clients of the built-in databases report what the server did, and never an error as a result."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import socket
+import subprocess
+from contextlib import closing, contextmanager
+
+import pytest
+
+from splitbrain import Definite, Mismatch, NodeLocation
+from splitbrain.harness.systems.nats import Nats, NatsClient
+from splitbrain.harness.systems.redis import Link, RedisClient
+from support.waiting import eventually
+
+
+@contextmanager
+def serving(directory, program, options, ready):
+    """Yield the location of a server on the loopback interface, once its log has the text `ready`."""
+    path = (
+        shutil.which(program) or shutil.which(program, path="/usr/sbin") or pytest.skip(f"{program} is not installed")
+    )
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    log = directory / "log"
+    with log.open("wb") as output:
+        server = subprocess.Popen([path, "--port", str(port), *options], cwd=directory, stdout=output, stderr=output)
+    try:
+        eventually(f"{program} is ready", lambda: ready in log.read_text(), 60)
+        yield NodeLocation("n1", "127.0.0.1", port, str(directory))
+    finally:
+        server.kill()
+        server.wait(60)
+
+
+@pytest.fixture
+def nats_node(tmp_path):
+    with serving(tmp_path, "nats-server", ["-a", "127.0.0.1", "-js", "-sd", "."], "Server is ready") as node:
+        yield node
+
+
+def call_nats(node, operation, *arguments, direct=False):
+    async def call():
+        client = NatsClient(node, direct=direct)
+        try:
+            return await getattr(client, operation)(*arguments)
+        finally:
+            await client.close()
+
+    return asyncio.run(call())
+
+
+@pytest.mark.parametrize("operation", [("read", 1), ("cas", 1, 2, 3), ("cas", 1, None, 3)])
+def test_a_missing_stream_of_nats_is_not_a_missing_key(nats_node, operation):
+    with pytest.raises(Definite, match="stream not found"):
+        call_nats(nats_node, *operation)
+
+
+def test_direct_reads_and_writes_of_nats_fail_without_a_stream(nats_node):
+    from nats.errors import NoRespondersError
+    from nats.js.errors import NoStreamResponseError
+
+    with pytest.raises((NoRespondersError, Definite)):
+        call_nats(nats_node, "read", 1, direct=True)
+    with pytest.raises(NoStreamResponseError):
+        call_nats(nats_node, "write", 1, 2)
+
+
+@pytest.mark.parametrize("reads", ["leader", "direct"])
+def test_a_key_of_nats_is_null_until_it_is_written(nats_node, reads):
+    Nats(tuning={"reads": reads}).form([nats_node])
+    operations = [("read", 1), ("cas", 1, 2, 3), ("cas", 1, None, 3), ("read", 1), ("cas", 1, 3, 4), ("read", 1)]
+    results = [call_nats(nats_node, *operation, direct=reads == "direct") for operation in operations]
+    assert results == [None, Mismatch(None), True, 3, True, 4]
+
+
+@pytest.mark.parametrize(("stored", "expected", "result", "after"), [(1, True, Mismatch(1), 1), ([1], (1,), True, 2)])
+def test_a_cas_of_redis_succeeds_exactly_if_the_value_was_replaced(stored, expected, result, after, tmp_path):
+    with (
+        serving(tmp_path, "redis-server", ["--bind", "127.0.0.1"], "Ready to accept") as node,
+        closing(RedisClient(node, reads_here=False)) as client,
+    ):
+        client.write("key", stored)
+        assert client.cas("key", expected, 2) == result
+        assert client.read("key") == after
+
+
+def test_redis_returns_a_corrupt_value_and_no_cas_replaces_it(tmp_path):
+    with (
+        serving(tmp_path, "redis-server", ["--bind", "127.0.0.1"], "Ready to accept") as node,
+        closing(RedisClient(node, reads_here=False)) as client,
+        closing(Link(node.address, node.port)) as link,
+    ):
+        for text in ("\0\0", ""):
+            link.ask("SET", "key", text)
+            assert [client.cas("key", old, 2) for old in (None, 1, text)] == [Mismatch(text)] * 3
+            assert client.read("key") == text
+            assert client.transact([("r", "key", None)]) == [("r", "key", text)]
+
+
+@pytest.mark.parametrize("reads", ["leader", "direct"])
+def test_nats_returns_a_corrupt_value_and_no_cas_replaces_it(nats_node, reads):
+    import nats
+
+    async def store(text):
+        async with await nats.connect(f"nats://{nats_node.address}:{nats_node.port}") as connection:
+            await connection.jetstream().publish("$KV.registers.1", text.encode())
+
+    Nats(tuning={"reads": reads}).form([nats_node])
+    for text in ("\0\0", ""):
+        asyncio.run(store(text))
+        operations = [("cas", 1, None, 2), ("cas", 1, 1, 2), ("cas", 1, text, 2), ("read", 1)]
+        results = [call_nats(nats_node, *operation, direct=reads == "direct") for operation in operations]
+        assert results == [*[Mismatch(text)] * 3, text]

@@ -1,0 +1,134 @@
+"""The databases that are built in, against the real programs: strict settings hold, and weak ones are caught."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.environments import namespace
+from support.sweeps import sweep
+
+DATABASES = {
+    "etcd": "/usr/bin/etcd",
+    "redis": "/usr/bin/redis-server",
+    "postgresql": "/usr/bin/pg_ctlcluster",
+    "zookeeper": "/usr/share/java/zookeeper.jar",
+    "nats": "/usr/sbin/nats-server",
+}
+"""A file that each installs."""
+WORKAROUNDS = {"zookeeper": ["--tuning", "rejoin=snapshot"]}
+"""ZooKeeper 3.8.0 really loses writes in a few runs of a hundred: see docs/systems.md."""
+STALE = ["--nemesis", "partition:interval=3,packets:delay:interval=3", "--time-limit", "6"]
+LOST = ["--workload", "set", "--nemesis", "partition:leader:interval=10", "--time-limit", "20"]
+"""Options with which clients usually meet a stale copy, or miss what a new leader never had."""
+WEAK = [
+    ("etcd", "reads=serializable", STALE),
+    ("redis", "reads=replica", STALE),
+    ("redis", "failover=sentinel", LOST),
+    ("postgresql", "reads=standby", STALE),
+    ("zookeeper", "reads=local", STALE),
+    ("nats", "reads=direct", STALE),
+]
+
+
+def start(system, env, directory, *options):
+    """Return the completed process of a run of three nodes."""
+    reason = namespace.unavailable() if env == "local" else None
+    if env == "local" and not Path(DATABASES[system]).exists():
+        reason = f"{DATABASES[system]} is not installed"
+    if reason is not None:
+        pytest.skip(reason)
+    command = ["run", "--system", system, "--env", env, "--nodes", "3", "--directory", str(directory), *options]
+    # The first run in Docker builds an image with the database, which takes minutes on a busy machine.
+    return subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=680)
+
+
+def run(system, env, directory, *options):
+    """Return the results of a run of three nodes."""
+    done = start(system, env, directory, *options)
+    assert done.returncode in (0, 1), done.stdout + done.stderr
+    return json.loads((directory / "results.json").read_text())
+
+
+@pytest.mark.parametrize("system", sweep(["redis", "etcd", "postgresql", "zookeeper", "nats"], few=1))
+def test_a_database_holds_in_a_partition(system, tmp_path):
+    options = ["--nemesis", "partition", "--interval", "1", "--time-limit", "4", *WORKAROUNDS.get(system, ())]
+    results = run(system, "local", tmp_path / "run", *options)
+    assert results["verdict"] == "valid", results["reason"]
+    assert results["operations"]["ok"] > 50
+
+
+@pytest.mark.parametrize(
+    ("env", "system"),
+    [("local", "redis"), pytest.param("docker", "postgresql", marks=[pytest.mark.slow, pytest.mark.docker])],
+)
+def test_libfaketime_shifts_the_clock_of_a_database(env, system, tmp_path):
+    options = ["--clock", "libfaketime", "--nemesis", "clock:offset=10s", "--interval", "2", "--time-limit", "3"]
+    results = run(system, env, tmp_path / "run", *options)
+    assert results["verdict"] == "valid", results["reason"]
+    off_ms = [off for fault in results["faults"] for off in fault["evidence"]["off_ms"].values()]
+    assert off_ms == pytest.approx([10_000] * len(off_ms), abs=500)
+
+
+@pytest.mark.parametrize(
+    ("clock", "reason"),
+    sweep(
+        [
+            ("libfaketime", "n1: the program is written in Go"),
+            ("node", "etcd has no clock to set: try --clock libfaketime"),
+        ],
+        few=1,
+    ),
+)
+def test_a_clock_that_cannot_be_shifted_is_reported_with_the_reason(clock, reason, tmp_path):
+    done = start("etcd", "local", tmp_path / "run", "--clock", clock, "--nemesis", "clock")
+    assert done.returncode == 254
+    assert f"clock:interval=5: not possible: {reason}" in done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.docker
+@pytest.mark.parametrize("system", DATABASES)
+def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
+    """Faults that overlap can keep a database down for most of a short run. Only then does another seed get a turn."""
+    options = ["--nemesis", "partition,kill,pause,packets", "--time-limit", "20", *WORKAROUNDS.get(system, ())]
+    for seed in ("1", "2", "3"):
+        done = start(system, "docker", tmp_path / seed, *options, "--seed", seed)
+        if "\nunknown: inconclusive: " not in done.stdout:
+            break
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("system", "tuning", "options"), WEAK)
+def test_a_weak_setting_is_caught(system, tuning, options, tmp_path):
+    """Clients need some luck, so there are three runs, with seeds that partition early enough."""
+    for seed in ("2", "3", "4"):
+        results = run(system, "local", tmp_path / seed, "--tuning", tuning, *options, "--seed", seed)
+        if results["verdict"] == "invalid":
+            return
+    pytest.fail(f"never caught; the last run: {results['reason']}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("tuning", "sent"), [([], "diff"), (WORKAROUNDS["zookeeper"], "snapshot")])
+def test_zookeeper_sends_snapshots_to_followers_only_on_request(tuning, sent, tmp_path):
+    start("zookeeper", "local", tmp_path / "run", "--nemesis", "none", "--time-limit", "1", *tuning)
+    logs = "".join(path.read_text() for path in tmp_path.glob("run/n*/node.log"))
+    assert f"Getting a {sent} from" in logs
+    assert ("Getting a diff" in logs) == (sent == "diff")
+
+
+@pytest.mark.slow
+def test_the_compare_and_set_of_nats_2_9_10_is_caught(tmp_path):
+    program = DATABASES["nats"]
+    if not Path(program).exists() or b"v2.9.10" not in subprocess.check_output([program, "-v"], timeout=60):
+        pytest.skip("NATS 2.9.10 is not installed")
+    options = ["--workload", "cas-register", "--nemesis", "none", "--time-limit", "5"]
+    assert any(
+        run("nats", "local", tmp_path / seed, *options, "--seed", seed)["verdict"] == "invalid" for seed in "234"
+    )

@@ -1,0 +1,253 @@
+"""What the conformance suite needs to know of each environment in addition to its contracts.
+
+How to create one, which packets really get through in it, and what is left of it after the teardown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, ClassVar
+
+import pytest
+
+from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.concurrency import run_program
+from splitbrain.harness.environments.docker.environment import DockerEnvironment
+from splitbrain.harness.environments.docker.owner import RUN
+from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.raft import Raft
+from support.leftovers import on_engine, pids_of, processes_naming, things_labelled
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+    from docker.models.containers import Container
+
+NODES = ("n1", "n2", "n3")
+DISK_MEGABYTES = 16
+_PORT = 7979
+"""A port for the datagrams of these tests."""
+_EXECUTE_S = 30.0
+
+Heard = Mapping[Node, frozenset[Node]]
+"""Whose packets each node receives: destination -> sources."""
+
+
+class Ground(ABC):
+    """One environment, and ways to observe it that bypass its contract."""
+
+    logs: ClassVar[tuple[str, ...]] = ("node.log", "trace.jsonl")
+    """The files that `fetch` returns for each node."""
+
+    system: ClassVar[Raft] = Raft()
+    """The system under test."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.said: list[str] = []
+
+    @abstractmethod
+    def make(self, system: System) -> Environment:
+        """Return a new environment. Call it only once."""
+
+    @abstractmethod
+    async def heard(self) -> Heard:
+        """Return whose packets each node receives now. Some may be lost by accident."""
+
+    @abstractmethod
+    def left(self) -> list[str]:
+        """Return what is left after the teardown."""
+
+    async def kill_agent(self, node: Node) -> None:
+        """Kill the node's agent, but not the node."""
+        pytest.skip("its nodes have no agents")
+
+
+class SimGround(Ground):
+    logs = ("trace.jsonl",)  # a simulated node has no log
+
+    def make(self, system: System) -> Environment:
+        self._environment = SimEnvironment(NODES, self.said.append, system, seed=1, directory=self.directory)
+        return self._environment
+
+    async def heard(self) -> Heard:
+        heard: dict[Node, set[Node]] = {node: set() for node in NODES}
+        for source, destination in _pairs():
+            self._environment.network.sender(source, destination, heard[destination].add)(source)
+        await self._environment.sleep(1)
+        return {node: frozenset(sources) for node, sources in heard.items()}
+
+    def left(self) -> list[str]:
+        return []
+
+
+class RealGround(Ground):
+    """Nodes beside which programs can be run."""
+
+    exchange_s: ClassVar[float] = 1.5
+    """How long programs wait for each other, which are started at the same time."""
+
+    @abstractmethod
+    async def addresses(self) -> Mapping[Node, str]:
+        """Return the address of each node."""
+
+    @abstractmethod
+    async def execute(self, node: Node, command: list[str]) -> str:
+        """Return what the command prints, run beside the node."""
+
+    async def heard(self) -> Heard:
+        """Send datagrams between programs that run beside the nodes, and bind no address."""
+        addresses = await self.addresses()
+        names = {address: node for node, address in addresses.items()}
+
+        async def exchange(node: Node) -> frozenset[Node]:
+            others = [address for address, name in names.items() if name != node]
+            output = await self.execute(node, ["python3", "-c", _EXCHANGE, str(self.exchange_s), *others])
+            return frozenset(names[address] for address in output.split())
+
+        return dict(zip(NODES, await asyncio.gather(*map(exchange, NODES)), strict=True))
+
+
+class LocalGround(RealGround):
+    exchange_s = 0.4
+
+    def make(self, system: System) -> Environment:
+        self._before = socket.if_nameindex()
+        self._environment = LocalEnvironment(NODES, self.said.append, system, self.directory, DISK_MEGABYTES)
+        return self._environment
+
+    async def addresses(self) -> Mapping[Node, str]:
+        return {node: self._environment.address(node)[0] for node in NODES}
+
+    async def execute(self, node: Node, command: list[str]) -> str:
+        networks, (address, _) = self._environment._networks, self._environment.address(node)
+        assert networks is not None
+        return await run_program(*networks.enter(address), *command, deadline_s=_EXECUTE_S)
+
+    def left(self) -> list[str]:
+        devices = set(socket.if_nameindex()) - set(self._before)
+        return processes_naming(str(self.directory)) + [name for _, name in devices]
+
+    async def kill_agent(self, node: Node) -> None:
+        command = f"harness.agent --directory {self.directory / node} "
+        for pid in await asyncio.to_thread(pids_of, command):
+            os.kill(pid, signal.SIGKILL)
+
+
+_EXCHANGE = (
+    f"PORT = {_PORT}"
+    + """
+import socket, sys, time
+own = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+own.bind(("", PORT))
+own.settimeout(0.02)
+heard, end, others = set(), time.monotonic() + float(sys.argv[1]), sys.argv[2:]
+while time.monotonic() < end and len(heard) < len(others):
+    for other in others:
+        own.sendto(b"?", (other, PORT))
+    try:
+        heard.add(own.recvfrom(1)[1][0])
+    except (TimeoutError, ConnectionRefusedError):
+        pass
+for other in others * 5:
+    own.sendto(b"?", (other, PORT))
+print(*heard)
+"""
+)
+
+
+KILL_AGENT = """
+import os, pathlib, signal
+commands = {file: file.read_bytes().split(b"\\0") for file in pathlib.Path("/proc").glob("[0-9]*/cmdline")}
+(agent,) = (int(file.parent.name) for file, command in commands.items() if b"splitbrain.harness.agent" in command)
+os.kill(agent, signal.SIGKILL)
+"""
+
+
+class DockerGround(RealGround):
+    def make(self, system: System) -> Environment:
+        self._environment = DockerEnvironment(NODES, self.said.append, system, disk_megabytes=DISK_MEGABYTES)
+        return self._environment
+
+    def _containers(self, client: DockerClient) -> dict[Node, Container]:
+        """Return the containers of these nodes: other tests may have their own."""
+        made = client.containers.list(filters={"label": f"{RUN}={self._environment._run}"})
+        return {container.attrs["Config"]["Hostname"]: container for container in made}
+
+    async def addresses(self) -> Mapping[Node, str]:
+        containers = await asyncio.to_thread(on_engine, self._containers)
+        return {node: _address(container) for node, container in containers.items()}
+
+    async def execute(self, node: Node, command: list[str]) -> str:
+        def run(client: DockerClient) -> str:
+            _, output = self._containers(client)[node].exec_run(command, stderr=False)
+            return str(output.decode())
+
+        return await asyncio.to_thread(on_engine, run)
+
+    def left(self) -> list[str]:
+        return things_labelled({RUN: self._environment._run})
+
+    async def kill_agent(self, node: Node) -> None:
+        def kill(client: DockerClient) -> None:
+            code, output = self._containers(client)[node].exec_run(["python3", "-c", KILL_AGENT])
+            assert (code, output) == (0, b""), output.decode()
+
+        await asyncio.to_thread(on_engine, kill)
+
+
+class FaketimeGround(DockerGround):
+    """Containers with libfaketime, and nodes that use the wall clock."""
+
+    system = Raft(clock_base="realtime")
+
+    def make(self, system: System) -> Environment:
+        self._environment = DockerEnvironment(NODES, self.said.append, system, clock="libfaketime")
+        return self._environment
+
+
+class LocalFaketimeGround(LocalGround):
+    """Processes with libfaketime, and nodes that use the wall clock."""
+
+    system = Raft(clock_base="realtime")
+
+    def make(self, system: System) -> Environment:
+        if not [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")]:
+            pytest.skip("libfaketime is not installed: install the package libfaketime")
+        self._before = socket.if_nameindex()
+        self._environment = LocalEnvironment(NODES, self.said.append, system, self.directory, clock="libfaketime")
+        return self._environment
+
+
+def _pairs() -> list[tuple[Node, Node]]:
+    return [(source, destination) for source in NODES for destination in NODES if source != destination]
+
+
+def _address(container: Container) -> str:
+    (network,) = container.attrs["NetworkSettings"]["Networks"].values()
+    return str(network["IPAddress"])
+
+
+GROUNDS: Mapping[str, type[Ground]] = {
+    "sim": SimGround,
+    "local": LocalGround,
+    "docker": DockerGround,
+    "libfaketime": FaketimeGround,
+    "local-libfaketime": LocalFaketimeGround,
+}
+_LOCAL = pytest.param("local", marks=pytest.mark.local)
+_SSH = pytest.param("ssh-namespaces", marks=[pytest.mark.local, pytest.mark.slow])
+EVERYWHERE = ["sim", _LOCAL, pytest.param("docker", marks=pytest.mark.docker), _SSH]
+"""The environments as parameters of the fixture `ground`."""
+REAL = EVERYWHERE[1:]
+FOR_AGENTS = ["sim", _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, pytest.mark.slow]), _SSH]
+"""The same for agents. They do the same everywhere, so `make test` leaves out those in containers."""
+SSH_CONTAINERS = pytest.param("ssh-containers", marks=[pytest.mark.docker, pytest.mark.slow])
+"""Machines with disks and accounts of their own, for what concerns those. Faults are the same in all containers."""

@@ -1,0 +1,77 @@
+"""A harness that stops at one step of its first fault, to be killed there.
+
+python stopping.py STEP MARK run --env ENVIRONMENT ...      MARK is a file that is created when it has stopped
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from splitbrain.harness import cli
+from splitbrain.harness.environments import namespace
+from splitbrain.harness.environments.base import FaultActions
+from splitbrain.harness.nemesis.fault import Injection, Observations
+from splitbrain.harness.nemesis.record import Evidence
+from splitbrain.harness.run import runner
+from splitbrain.harness.undo_log import FileLedger
+
+STEPS = ("before-entry", "after-entry", "after-apply", "after-evidence", "after-undo", "before-strike")
+
+
+def reached(step: str) -> None:
+    """Stop if this is the requested step."""
+    if step == sys.argv[1]:
+        Path(sys.argv[2]).touch()
+        while True:
+            signal.pause()
+
+
+class StoppingLedger(FileLedger):
+    def enter(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
+        reached("before-entry")
+        number = super().enter(fault, resolved, description)
+        reached("after-entry")
+        return number
+
+    def strike(self, number: int) -> None:
+        reached("before-strike")
+        super().strike(number)
+
+
+def make_stopping(injection: type[Injection]) -> None:
+    """Let injections of that class stop after each of their steps."""
+    apply, undo, evidence = injection.apply, injection.undo, injection.evidence
+
+    async def stopping_apply(self: Injection, environment: FaultActions) -> Mapping[str, bool] | None:
+        hit = await apply(self, environment)
+        reached("after-apply")
+        return hit
+
+    async def stopping_undo(self: Injection, environment: FaultActions) -> None:
+        await undo(self, environment)
+        reached("after-undo")
+
+    def stopping_evidence(self: Injection, observed: Observations) -> Evidence | None:
+        found = evidence(self, observed)
+        if found is not None:
+            reached("after-evidence")
+        return found
+
+    injection.apply, injection.undo = stopping_apply, stopping_undo  # type: ignore[method-assign]
+    injection.evidence = stopping_evidence  # type: ignore[method-assign]
+
+
+def main() -> None:
+    if "local" in sys.argv and not namespace.inside():
+        sys.exit(namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
+    runner.FileLedger = StoppingLedger
+    for injection in Injection.__subclasses__():
+        make_stopping(injection)
+    sys.exit(cli.call(sys.argv[3:]))
+
+
+if __name__ == "__main__":
+    main()
