@@ -47,12 +47,12 @@ from splitbrain.checkers import Budget, History, Model, Operation, check, format
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.jit.loader import compiled
+from splitbrain.checkers.jit.loader import load_numba_backend
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.register import zones as unique_register
 from splitbrain.checkers.linearizability.register.zones_kernel import NEVER
-from splitbrain.checkers.linearizability.search.state_table_cache import forget
+from splitbrain.checkers.linearizability.search.state_table_cache import clear_cache
 
 REPEATS = 3
 TIMEOUT_S = 10
@@ -61,7 +61,7 @@ ENOUGH_S = 1.0  # spent on one history, after which it is not repeated
 CORPUS = os.environ.get("SPLITBRAIN_CORPUS")
 NUMBERS = {"read": 0, "write": 1, "cas": 2, "get": 3, "put": 4, "append": 5}
 NUMBERS |= {"add": 6, "enqueue": 6, "push": 6, "remove": 7, "dequeue": 8, "pop": 8}
-VERDICTS = {Answer.LINEARIZED: "valid", Answer.REFUTED: "invalid", Answer.EXHAUSTED: "unknown"}
+VERDICTS = {Answer.LINEARIZABLE: "valid", Answer.NOT_LINEARIZABLE: "invalid", Answer.OUT_OF_BUDGET: "unknown"}
 Spoil = Callable[[Random, list[Operation]], list[Operation]]
 Row = dict[str, object]
 T = TypeVar("T")
@@ -224,7 +224,7 @@ def measured(name: str, history: History, model_name: str, initial: int | None) 
 
 def cold(history: History) -> History:
     """Forget all transitions, and return the history as it was when it had just been read."""
-    forget()
+    clear_cache()
     operations, columns = history.operations, history.columns
     if isinstance(operations, RecordedOperations):
         operations = operations[:]
@@ -333,21 +333,21 @@ def flattened(value: object) -> list[int]:
 
 def unique() -> Row:
     """Measure a register of unique values from columns in memory, including the witness or the core."""
-    loops = compiled()
+    loops = load_numba_backend()
     assert loops is not None, "this family measures the compiled loops"
     for stale_read in (False, True):  # loads all that a yes and a no take
-        unique_register.solve(columns(1000, 10, 0.05, True, stale_read), loops)
+        unique_register.check_zones(columns(1000, 10, 0.05, True, stale_read), loops)
     rows: list[Row] = []
     sizes, seconds, most_bytes = (10**5, 10**6, 10**7), dict[tuple[int, str], float](), 0.0
     for count in sizes:
         for name, parameters in unique_variants():
             given = columns(count, *parameters)
             tracemalloc.start()
-            unique_register.solve(given, loops)
+            unique_register.check_zones(given, loops)
             peak = tracemalloc.get_traced_memory()[1]
             tracemalloc.stop()
-            answer, seconds[count, name] = timed(partial(unique_register.solve, given, loops))
-            held = sum(part.nbytes for part in (given.kind, given.old, given.new, given.call, given.back))
+            answer, seconds[count, name] = timed(partial(unique_register.check_zones, given, loops))
+            held = sum(part.nbytes for part in (given.kind, given.old, given.new, given.call, given.ret))
             size = round((held + peak) / count, 1)
             most_bytes = max(most_bytes, size)
             rows.append(
@@ -405,7 +405,7 @@ def columns(count: int, clients: int, crashed: float, cas: bool, spoiled: bool) 
         old=np.where(kind == 2, seen, 0),
         new=new,
         call=ranks[:count].copy(),
-        back=np.where(dead, NEVER, ranks[count:]),
+        ret=np.where(dead, NEVER, ranks[count:]),
         initial=0,
         values=int(new.max()) + 1,
     )

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from splitbrain.checkers import history, models
+    from splitbrain.checkers.api import check, check_versions
     from splitbrain.checkers.budget import Budget
     from splitbrain.checkers.history import Event, History, HistoryError, Operation
-    from splitbrain.checkers.linearizability.check import check, check_versions
     from splitbrain.checkers.linearizability.indeterminate import unfinished
     from splitbrain.checkers.models import ILLEGAL, Model, ModelError
     from splitbrain.checkers.result import Result, Verdict, Violation, merge
@@ -47,7 +47,7 @@ _MODULES = {
     "budget": ("Budget",),
     "linearizability.indeterminate": ("unfinished",),
     "history": ("Event", "History", "HistoryError", "Operation"),
-    "linearizability.check": ("check", "check_versions"),
+    "api": ("check", "check_versions"),
     "models": ("ILLEGAL", "Model", "ModelError"),
     "result": ("Result", "Verdict", "Violation", "merge"),
 }

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
+from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget, Meter, PausableClock, SpentError, paced_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizability.check import check, interrupted
+from splitbrain.checkers.linearizability.check import build_timeout_result
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
 
@@ -49,7 +50,7 @@ def check_with_final_read(
             kept = _without_earlier(history, model, final) if ignore_earlier else history
             return _with_proof(check(kept, model, meter=meter), history, final)
     except SpentError as spent:
-        return interrupted(spent, len(history))
+        return build_timeout_result(spent, len(history))
 
 
 def _without_earlier(history: History, model: Model, final: FinalRead) -> History:

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from splitbrain.checkers.linearizability.dispatch import IN_ORDER, REFERENCE
+from splitbrain.checkers.linearizability.dispatch import ENGINES_IN_ORDER, WING_GONG
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign import directory as campaign
@@ -261,7 +261,7 @@ def test_the_documents_name_every_variable():
 REGISTERED = {
     ("architecture.md", "command"): COMMANDS,
     ("architecture.md", "environment"): ENVIRONMENTS,
-    ("checker-internals.md", "engine"): [engine.name for engine in (*IN_ORDER, REFERENCE)],
+    ("checker-internals.md", "engine"): [engine.name for engine in (*ENGINES_IN_ORDER, WING_GONG)],
     ("faults.md", "fault"): FAULTS,
     ("models.md", "model"): MODELS,
     ("reports.md", "from top to bottom"): [chart.title.lower() for chart in CHARTS],

@@ -1,1 +1,1 @@
-"""Classify violations, for example as lost writes or stale reads, and find one of each kind."""
+"""Classify violations, for example as lost writes or stale reads."""

@@ -10,14 +10,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers import formats, models
+from splitbrain.checkers.api import check, check_versions
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.formats.reader import OF_JEPSEN
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import UPDATES, shown
 from splitbrain.checkers.history.event_order import Disorder, TimeOrder
 from splitbrain.checkers.inference.initial_value import InitialValue
-from splitbrain.checkers.linearizability.check import anything_completed, check, check_versions
-from splitbrain.checkers.linearizability.combine_keys import merged
+from splitbrain.checkers.linearizability.check import has_completed_operation
+from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.initial_values import MAY_BE_UNKNOWN, beginnings
 from splitbrain.checkers.models.multi_register import steps
@@ -117,7 +118,10 @@ class ModelCheck(Struct, frozen=True):
         model, found = models.get(name), list[Judged]()
         given = {} if self.initial.is_unknown else self.initial.by_key(self.reading)
         whole = translated(history, model)
-        parts, survey = [part for part in whole.by_key() if anything_completed(part, model)], ReplySurvey(whole, model)
+        parts, survey = (
+            [part for part in whole.by_key() if has_completed_operation(part, model)],
+            ReplySurvey(whole, model),
+        )
         for part in parts:
             found.append(
                 self._from_any(part, name, survey)
@@ -128,7 +132,7 @@ class ModelCheck(Struct, frozen=True):
                 break
         if len(parts) < 2:
             return found[0] if found else self._from(history, name, None)
-        result = merged([one.result for one in found], len(parts), history)
+        result = combine_results([one.result for one in found], len(parts), history)
         return Judged(
             next((one.name for one in found if one.name != name), name), result, tuple(one.parts[0] for one in found)
         )

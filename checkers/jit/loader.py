@@ -1,31 +1,40 @@
-"""The choice between interpreted and compiled loops. Each is loaded once."""
+"""Load each backend once. Loading numba is slow, and does not count against the time budget."""
 
 import functools
-import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from splitbrain.checkers.budget import pause_clock, resume_clock
-from splitbrain.checkers.jit.backend import Loops
+from splitbrain.checkers.jit.backend import Backend
 
-LONG = 20_000  # operations, from which on loading the compiled loops pays off
-
-
-@functools.cache
-def interpreted() -> Loops:
-    """Return the interpreted loops, which need no loading."""
-    return Loops()
+JIT_MIN_OPERATIONS = 20_000  # from here on, loading numba pays off
 
 
 @functools.cache
-def compiled() -> Loops | None:
-    """Return the compiled loops, or None without numba. Takes half a second to load, and several seconds once."""
+def get_python_backend() -> Backend:
+    """Return the backend that interprets kernels, which needs no loading."""
+    return Backend()
+
+
+@functools.cache
+def load_numba_backend() -> Backend | None:
+    """Return the backend that compiles kernels, or None without numba. Takes about half a second."""
+    with clock_paused():
+        return _import_numba_backend()
+
+
+@contextmanager
+def clock_paused() -> Iterator[None]:
+    """Stop the clock of the current check while compiled code is being loaded."""
     pause_clock()
     try:
-        return _load()
+        yield
     finally:
         resume_clock()
 
 
-def _load() -> Loops | None:
+def _import_numba_backend() -> Backend | None:
+    """Return a new numba backend, or None if numba is missing or disabled."""
     try:
         import numba
         import numpy  # noqa: F401
@@ -33,17 +42,6 @@ def _load() -> Loops | None:
         return None
     if getattr(numba.config, "DISABLE_JIT", False):  # as for coverage; pointers have no meaning in plain Python
         return None
-    from splitbrain.checkers.jit.numba_backend import Compiled
+    from splitbrain.checkers.jit.numba_backend import NumbaBackend
 
-    return Compiled()
-
-
-def loops_for(operations: int, load: bool = False) -> Loops:
-    """Return the compiled loops if they are worth it for so many operations, or if `load`, or if they are ready.
-
-    That numba is imported does not make them ready: a short history would wait for the search to be compiled.
-    """
-    if load or operations >= LONG:
-        return compiled() or interpreted()
-    loops = compiled() if "numba" in sys.modules else None
-    return loops if loops is not None and loops.has_search else interpreted()
+    return NumbaBackend()

@@ -1,4 +1,4 @@
-"""Prove many small keys linearizable at once. One by one, that would take longer than it took to decide them."""
+"""Replay the witnesses of many small keys in one batch. One by one, that would take longer than the search."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -9,18 +9,18 @@ from splitbrain.checkers.budget import SpentError, paced
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.linearizability.decision import Decision
-from splitbrain.checkers.linearizability.dispatch import KeyDecisions, relevant
-from splitbrain.checkers.linearizability.witness import replays_in_columns
+from splitbrain.checkers.linearizability.dispatch import KeyDecisions, find_relevant_indexes
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import Result, Verdict, valid_reason
 
-FEWEST_KEYS = 32
+MIN_BATCH_KEYS = 32
 
 
 @dataclass(frozen=True)
 class ValidKeys:
-    """The first keys, and the replayed decision about all of them. Their results are built when they are asked for."""
+    """The first `count` keys, whose joint witness was replayed. Iterating builds a result for each key."""
 
     split: KeySplit
     count: int
@@ -28,42 +28,46 @@ class ValidKeys:
     relevant: Sequence[int]
 
     def __iter__(self) -> Iterator[Result]:
-        history, orders, relevant = self.split.whole, self._by_key(self.decision.order), self._by_key(self.relevant)
+        history, orders, relevant = (
+            self.split.whole,
+            self._group_by_key(self.decision.order),
+            self._group_by_key(self.relevant),
+        )
         for number in range(self.count):
-            places = self.split.places(number, number + 1)
-            key = history.columns.key[places[0]]
+            indexes = self.split.places(number, number + 1)
+            key = history.columns.key[indexes[0]]
             witness = history.at(orders[key])
             yield Result(
                 verdict=Verdict.VALID,
-                reason=valid_reason(len(places)),
+                reason=valid_reason(len(indexes)),
                 engine=self.decision.engine,
                 why=self.decision.why,
-                operations=len(places),
+                operations=len(indexes),
                 key=history.columns.keys[key],
                 witness=witness if isinstance(witness, LazyOperations) else tuple(witness),
                 relevant=history.at(relevant[key]),
             )
 
-    def _by_key(self, places: Sequence[int]) -> dict[int, list[int]]:
-        key, found = self.split.whole.columns.key, defaultdict(list)
-        for place in places:
-            found[key[place]].append(place)
-        return found
+    def _group_by_key(self, indexes: Sequence[int]) -> dict[int, list[int]]:
+        key, groups = self.split.whole.columns.key, defaultdict(list)
+        for index in indexes:
+            groups[key[index]].append(index)
+        return groups
 
 
-def replayed_together(decisions: KeyDecisions, model: Model) -> ValidKeys | None:
-    """Return the first keys if one search has linearized many, and their witnesses replay.
+def verify_batch(decisions: KeyDecisions, model: Model) -> ValidKeys | None:
+    """Return the leading keys if one search has linearized many of them and all their witnesses replay, or None.
 
-    If one does not, the replay of its key alone will say why.
+    If a witness does not replay, the separate replay of its key will report why.
     """
-    found = decisions.of_first_keys(FEWEST_KEYS) if isinstance(model.step, BuiltInStep) else None
-    if found is None:
+    batch = decisions.decide_leading_keys(MIN_BATCH_KEYS) if isinstance(model.step, BuiltInStep) else None
+    if batch is None:
         return None
-    (keys, decision), split = found, decisions.split
-    with suppress(SpentError):  # a refuted key can still be confirmed
-        places, everywhere = split.places(0, keys), relevant(split.whole, model)
-        if len(everywhere) < len(split.whole):
-            places = [*filter(set(everywhere).__contains__, paced(places))]
-        if replays_in_columns(decision, split.whole, places, model, by_key=True):
-            return ValidKeys(split, keys, decision, places)
+    (keys, decision), split = batch, decisions.split
+    with suppress(SpentError):  # a later key that is not linearizable can still be confirmed
+        indexes, all_relevant = split.places(0, keys), find_relevant_indexes(split.whole, model)
+        if len(all_relevant) < len(split.whole):
+            indexes = [*filter(set(all_relevant).__contains__, paced(indexes))]
+        if is_valid_columnar_witness(decision, split.whole, indexes, model, by_key=True):
+            return ValidKeys(split, keys, decision, indexes)
     return None

@@ -8,13 +8,13 @@ from splitbrain.checkers.linearizability.batch import ValidKeys
 from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
 
 
-def refuted_reason(violation: Violation, keys: str = "") -> str:
-    """Return the reason of an invalid result; `keys` says how many keys are."""
+def format_invalid_reason(violation: Violation, keys: str = "") -> str:
+    """Return the `reason` of an invalid result. `keys` is a sentence that says how many keys are invalid."""
     return f"not linearizable. {violation.statement}{keys}"
 
 
-def merged(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:
-    """Return one result for all keys, given those that follow the `first` ones."""
+def combine_results(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:
+    """Return one result for a history with that many keys, from the batch `first` and the results of later keys."""
     engines = {(result.engine, result.why) for result in results}
     if first:
         engines.add((first.decision.engine, first.decision.why))
@@ -25,7 +25,7 @@ def merged(results: Sequence[Result], keys: int, history: History, first: ValidK
     if verdict is Verdict.VALID:
         reason = valid_reason(len(history), keys)
     elif worst[0].violation is not None:
-        reason = refuted_reason(worst[0].violation, f" {len({result.key for result in worst})} of {checked}.")
+        reason = format_invalid_reason(worst[0].violation, f" {len({result.key for result in worst})} of {checked}.")
     else:
         reason = f"key {one_line(shown_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
     whole = Result(

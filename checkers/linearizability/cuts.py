@@ -1,11 +1,11 @@
 """Cut a history at a blind write, so that nothing before it matters.
 
-This applies to models with `overwrites`. Take an overwrite w that returned, such that everything concurrent with it is
-an overwrite or a read. Delete everything that returned before w was called, and all reads called before w returned.
+This applies to models with `overwrites`. Take a completed overwrite w such that everything concurrent with it is an
+overwrite or a read. Delete everything that returned before w was called, and all reads called before w returned.
 
-Proof that this keeps a linearizable history linearizable: take a linearization of the whole, and leave out what was
-deleted and whatever never returned and came before w, which need not have happened. What remains before w are
-overwrites, which are legal in every state. w leads to the same state as before, and nothing after it has changed.
+Proof that this preserves linearizability: take a linearization of the whole history. Omit the deleted operations, and
+the indeterminate ones that come before w, which need not have happened. Only overwrites remain before w, and those are
+legal in every state. w leads to the same state as before, and nothing after it has changed.
 """
 
 from bisect import bisect_left
@@ -18,66 +18,67 @@ from splitbrain.checkers.models import Model
 REFINEMENTS = 4
 
 
-def latest_start(
-    history: History, blocked: Operation, model: Model, refuted: Callable[[History], bool]
+def find_latest_failing_cut(
+    history: History, blocked: Operation, model: Model, is_rejected: Callable[[History], bool]
 ) -> tuple[History, Operation | None]:
-    """Return the history from about the latest cut that is still refuted, and the write there; else all of it and None.
+    """Return the history from about the latest cut after which it is still rejected, and the write at that cut.
 
-    Looks back twice as far each time, so that the work depends on how far back the cause is.
+    Returns the whole history and None if there is no such cut. The distance doubles with each try, so the work depends
+    on how far back the cause is.
     """
-    places = starts(history, blocked, model) if model.overwrites else []
-    near, far, found = 0, 1, history
-    while near < len(places):
-        far = min(far, len(places))
-        part = beginning_at(history, places[-far], model)
-        if refuted(part):
-            found = part
+    cut_points = find_cut_points(history, blocked, model) if model.overwrites else []
+    near, far, smallest = 0, 1, history
+    while near < len(cut_points):
+        far = min(far, len(cut_points))
+        part = cut_at(history, cut_points[-far], model)
+        if is_rejected(part):
+            smallest = part
             break
         near, far = far, 2 * far
-    if found is history:
+    if smallest is history:
         return history, None
     for _ in range(REFINEMENTS):
         middle = (near + far) // 2
         if middle == near:
             break
-        part = beginning_at(history, places[-middle], model)
-        if refuted(part):
-            found, far = part, middle
+        part = cut_at(history, cut_points[-middle], model)
+        if is_rejected(part):
+            smallest, far = part, middle
         else:
             near = middle
-    return found, history.operations[places[-far]]
+    return smallest, history.operations[cut_points[-far]]
 
 
-def beginning_at(history: History, start: int, model: Model) -> History:
-    """Return what is left after a cut at the overwrite at place `start`. O(n)."""
+def cut_at(history: History, start: int, model: Model) -> History:
+    """Return what remains of the history after a cut at the overwrite at index `start`. O(n)."""
     first = history.operations[start]
-    kept = [
-        one
-        for one in history.operations[:start]
-        if not one.returned or (one.return_rank > first.call_rank and not model.is_read_only(one))
+    before = [
+        op
+        for op in history.operations[:start]
+        if not op.returned or (op.return_rank > first.call_rank and not model.is_read_only(op))
     ]
     after = [
-        one
-        for one in history.operations[start:]
-        if one.call_rank > first.return_rank or not (one.returned and model.is_read_only(one))
+        op
+        for op in history.operations[start:]
+        if op.call_rank > first.return_rank or not (op.returned and model.is_read_only(op))
     ]
-    return History([*kept, *after], history.source)
+    return History([*before, *after], history.source)
 
 
-def starts(history: History, blocked: Operation, model: Model) -> list[int]:
-    """Return the places of the overwrites at which the history can be cut, before the blocked operation returned."""
+def find_cut_points(history: History, blocked: Operation, model: Model) -> list[int]:
+    """Return the indexes of the overwrites at which the history can be cut, up to the return of `blocked`."""
     others = [
-        one for one in history if one.returned and not (model.is_read_only(one) or one.f in model.overwrites)
+        op for op in history if op.returned and not (model.is_read_only(op) or op.f in model.overwrites)
     ]  # in order of calls
-    calls = [one.call_rank for one in others]
+    calls = [op.call_rank for op in others]
     latest, returns = -1, []
-    for one in others:
-        latest = max(latest, one.return_rank)
+    for op in others:
+        latest = max(latest, op.return_rank)
         returns.append(latest)
-    found = []
-    for place, one in enumerate(history):
-        if one.returned and one.f in model.overwrites and one.call_rank < blocked.return_rank:
-            before = bisect_left(calls, one.call_rank)
-            if bisect_left(calls, one.return_rank) == before and (before == 0 or returns[before - 1] < one.call_rank):
-                found.append(place)
-    return found
+    cut_points = []
+    for index, op in enumerate(history):
+        if op.returned and op.f in model.overwrites and op.call_rank < blocked.return_rank:
+            before = bisect_left(calls, op.call_rank)
+            if bisect_left(calls, op.return_rank) == before and (before == 0 or returns[before - 1] < op.call_rank):
+                cut_points.append(index)
+    return cut_points

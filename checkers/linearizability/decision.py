@@ -1,46 +1,66 @@
-"""What an engine says of a history."""
+"""The decision of an engine: its answer, its evidence, and what it guarantees about that evidence."""
 
 from collections.abc import Sequence
 from enum import Enum
 
 import msgspec
 
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.model import Anomaly
 
-PUT_AND_TAKE = "put-and-take"
+QUEUE_ENGINE = "put-and-take"  # here, so that the dispatcher can name the engine without importing it
 
 
 class Answer(Enum):
-    """How an engine ended."""
+    """The answer of an engine, which is not a verdict until it has been verified."""
 
-    LINEARIZED = "linearized"
-    REFUTED = "refuted"
-    EXHAUSTED = "exhausted"
+    LINEARIZABLE = "linearizable"
+    NOT_LINEARIZABLE = "not linearizable"
+    OUT_OF_BUDGET = "out of budget"
 
 
 class Decision(msgspec.Struct, frozen=True):
-    """An answer and its evidence. Operations are places in the history that was asked about.
-
-    `order` is a linearization, without the operations that did not happen. `core` are operations that contradict each
-    other, and `sentence` says how. `blocked` is an operation such that the history up to its return has no
-    linearization, or -1; `states` are all states that were possible just before. `why` says why this engine decided,
-    `progress` how far an exhausted search got. `judge` is the model that rejects the core, if a rule has named it, and
-    `anomaly` is what that rule returned.
-    `replayed` says that `order` has passed `replay` already; `rows` are the `put_and_take_rows` to replay it on.
-    """
+    """An answer and its evidence. Operations are given as indexes into the history that was decided."""
 
     answer: Answer
     engine: str
+    """The name to report. Code that depends on the engine uses the guarantees below instead."""
     why: str = ""
-    order: Sequence[int] = ()
-    core: Sequence[int] = ()
-    sentence: str = ""
-    blocked: int = -1
-    states: tuple[State, ...] = ()
+    """Why this engine was chosen."""
     progress: str = ""
-    judge: Model | None = None
-    anomaly: Anomaly | None = None
+    """How far the engine got before the budget ran out."""
+
+    order: Sequence[int] = ()
+    """A linearization, without the indeterminate operations that did not take effect."""
     replayed: bool = False
+    """Whether `order` has already passed `witness.replay`."""
     rows: tuple[int, Integers, Integers] | None = None
+    """The encoded operations of a queue or stack, on which `order` can be replayed quickly."""
+
+    blocked: int = -1
+    """An operation such that the history up to its return is not linearizable, or -1."""
+    states: tuple[State, ...] = ()
+    """The states that were possible where the engine stopped."""
+    core: Sequence[int] = ()
+    """Operations that contradict each other."""
+    sentence: str = ""
+    """How the core contradicts itself."""
+    core_model: Model | None = None
+    """The model that rejects the core, if it is not the model of the history."""
+    anomaly: Anomaly | None = None
+    """What the model's rules returned, if they named the core."""
+
+    is_exhaustive: bool = False
+    """The engine tried every order, and stopped at the first return that left no configuration."""
+    is_about_part: bool = False
+    """The engine rejected a projection or a segment. Searching the whole history may be infeasible."""
+    core_is_final: bool = False
+    """`sentence` refers to every operation of the core, so none may be deleted. `blocked` may be outside of it."""
+    core_conflicts_by_version: bool = False
+    """The core is a pair of replies whose versions conflict, whatever states were possible."""
+
+    @property
+    def core_is_known_at_blocked(self) -> bool:
+        """Whether the core, with only the outcomes known when `blocked` returned, is a counterexample as it is."""
+        return self.core_is_final or self.anomaly is not None

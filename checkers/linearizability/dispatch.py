@@ -1,8 +1,7 @@
-"""The engines, and the order in which they are asked.
+"""The engines, and the order in which they are tried. Only this module chooses an engine by name.
 
-Each engine has one entry point, which returns a decision or None if it cannot decide. None of them is taken at its
-word: see `checkers.linearizability.check`. The larger ones are imported when they are asked, so that a small check
-starts fast.
+Each engine has one entry point, which returns a decision, or None if it cannot decide. No decision is trusted: `check`
+verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
 from array import array
@@ -20,137 +19,152 @@ from splitbrain.checkers.history.columnar.columns import cached
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import LONG, loops_for
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS
 from splitbrain.checkers.linearizability import sequential as completion_order
 from splitbrain.checkers.linearizability import witness
-from splitbrain.checkers.linearizability.decision import PUT_AND_TAKE, Answer, Decision
-from splitbrain.checkers.linearizability.greedy import Crowd, is_crowded
-from splitbrain.checkers.linearizability.prechecks import by_parts, by_rules
+from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
+from splitbrain.checkers.linearizability.greedy import GreedyLinearizer, is_highly_concurrent
+from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones as unique_register
-from splitbrain.checkers.models import Model, NotApplicableError
+from splitbrain.checkers.linearizability.search.backends import select_backend
+from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues import QUEUES
 from splitbrain.checkers.models.validation import is_ours
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.scheduler import Frontier
+    from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
 
-STEPS_PER_PART = 5_000
-GREEDY_STEPS = 200  # per operation
-SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
-SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
+MAX_STEPS_PER_PART = 5_000
+GREEDY_STEPS_PER_OPERATION = 200
+MAX_SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
+MAX_SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
 
 
-class Question(NamedTuple):
-    """A history to decide, and what to decide it with. A part of a history is not divided into parts again."""
+class Problem(NamedTuple):
+    """A history to decide, and the means to decide it. A part of a history is not split into parts again."""
 
     history: History
     model: Model
     meter: Meter
-    loops: Loops
+    backend: Backend
     is_part: bool = False
 
 
 class Engine(NamedTuple):
-    """An engine. `applies` says cheaply whether it is worth asking, `why` what it means to users if it decides."""
+    """An engine. `applies` is a cheap test of whether to try it, and `why` tells users why it was chosen."""
 
     name: str
-    applies: Callable[[Question], bool]
-    decide: Callable[[Question], Decision | None]
+    applies: Callable[[Problem], bool]
+    decide: Callable[[Problem], Decision | None]
     why: str
 
 
-def _walk(question: Question) -> Decision | None:
-    return completion_order.decide(question.history, question.model, question.meter)
+def _run_sequential(problem: Problem) -> Decision | None:
+    return completion_order.decide(problem.history, problem.model, problem.meter)
 
 
-def _versions(question: Question) -> Decision | None:
+def _run_versions(problem: Problem) -> Decision | None:
     from splitbrain.checkers.linearizability.register import versions
 
-    return _on_relevant(question, lambda operations: versions.decide(operations, question.model, question.loops))
+    return _decide_on_relevant(problem, lambda operations: versions.decide(operations, problem.model, problem.backend))
 
 
-def _register(question: Question) -> Decision | None:
-    return _on_relevant(question, lambda operations: unique_register.decide(operations, question.model, question.loops))
+def _run_register(problem: Problem) -> Decision | None:
+    return _decide_on_relevant(
+        problem, lambda operations: unique_register.decide(operations, problem.model, problem.backend)
+    )
 
 
-def _put_and_take(question: Question) -> Decision | None:
+def _run_queue(problem: Problem) -> Decision | None:
     from splitbrain.checkers.linearizability.queue import engine
 
-    return engine.decide(question.history, question.model, question.meter, question.loops)
+    return engine.decide(problem.history, problem.model, problem.meter, problem.backend)
 
 
-def _results(question: Question) -> Decision | None:
-    """Return the order that the model derives from the results if it replays, or what the rules have against them."""
-    history, model, meter, *_ = question
+def _run_likely_order(problem: Problem) -> Decision | None:
+    """Accept the order that the model derives from the results if it replays. Otherwise try the model's rules."""
+    history, model, meter, *_ = problem
 
-    def replayed(relevant: Sequence[Operation]) -> Decision | None:
+    def replay_likely_order(relevant: Sequence[Operation]) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
         operations = list(relevant)
         order = model.likely_order(operations) if meter.read_clock() else None
         if order is None or witness.replay(order, operations, model, meter.part()) is not None:
             return None
-        place_of = {one.call_rank: place for place, one in enumerate(paced(operations))}
-        places = [place_of[one.call_rank] for one in paced(order)]
-        return Decision(Answer.LINEARIZED, "results", order=places, replayed=True)
+        index_of = {op.call_rank: index for index, op in enumerate(paced(operations))}
+        indexes = [index_of[op.call_rank] for op in paced(order)]
+        return Decision(Answer.LINEARIZABLE, "results", order=indexes, replayed=True)
 
-    found = _on_relevant(question, replayed)
-    is_search_sooner = model.datatype and question.loops.compiled and len(history) <= SEARCHED_BEFORE_RULES
-    return found if found or is_search_sooner else by_rules(history, model)
+    decision = _decide_on_relevant(problem, replay_likely_order)
+    is_search_faster = model.datatype and problem.backend.compiled and len(history) <= MAX_SEARCHED_BEFORE_RULES
+    return decision if decision or is_search_faster else reject_by_rules(history, model)
 
 
-def _greedy(question: Question) -> Decision | None:
-    history, model, meter, *_ = question
+def _run_greedy(problem: Problem) -> Decision | None:
+    history, model, meter, *_ = problem
     with suppress(SpentError):
-        if order := Crowd(model, meter.part(steps=meter.at_most(GREEDY_STEPS * len(history)))).order(history):
-            return Decision(Answer.LINEARIZED, "greedy", order=[*map(history.place_of, order)])
+        if order := GreedyLinearizer(
+            model, meter.part(steps=meter.at_most(GREEDY_STEPS_PER_OPERATION * len(history)))
+        ).linearize(history):
+            return Decision(Answer.LINEARIZABLE, "greedy", order=[*map(history.place_of, order)])
     return None
 
 
-def _search(question: Question) -> Decision:
+def _run_search(problem: Problem) -> Decision:
     from splitbrain.checkers.linearizability.search import engine
 
-    history, model, meter, loops, is_part = question
-    refute = None if is_part else lambda _, closely: refuted(history, model, meter, closely)
-    return engine.decide(history, model, meter, loops, refute)
+    history, model, meter, backend, is_part = problem
+    precheck = None if is_part else lambda _, check_parts: run_precheck(history, model, meter, check_parts)
+    return engine.decide(history, model, meter, backend, precheck)
 
 
-def _reference(question: Question) -> Decision | None:
+def _run_wing_gong(problem: Problem) -> Decision | None:
     from splitbrain.checkers.linearizability import wing_gong
 
-    return _on_relevant(question, lambda operations: wing_gong.search(operations, question.model, question.meter))
+    return _decide_on_relevant(problem, lambda operations: wing_gong.search(operations, problem.model, problem.meter))
 
 
-def _search_is_slower(question: Question) -> bool:
-    """Return whether the search would have to load its loops, or to ask the model about states anew."""
-    return not (question.loops.compiled and question.model.normalizer is None)
+def _is_search_slow_to_start(problem: Problem) -> bool:
+    """Return whether the search would have to run interpreted, or to compute its transitions for each history."""
+    return not (problem.backend.compiled and problem.model.normalizer is None)
 
 
-def _is_crowded_register(question: Question) -> bool:
-    """Return false also if the search is compiled, which is as fast and never gives up."""
-    history, model, _, loops, _ = question
-    return model.datatype == "register" and not loops.compiled and len(history) < LONG and is_crowded(history)
+def _is_concurrent_register(problem: Problem) -> bool:
+    """Return whether the greedy engine is worth trying. A compiled search is as fast, and never gives up."""
+    history, model, _, backend, _ = problem
+    return (
+        model.datatype == "register"
+        and not backend.compiled
+        and len(history) < JIT_MIN_OPERATIONS
+        and is_highly_concurrent(history)
+    )
 
 
-def _is_queue(question: Question) -> bool:
-    return question.model.datatype in QUEUES
+def _is_queue(problem: Problem) -> bool:
+    return problem.model.datatype in QUEUES
 
 
-def _has_unique_values(question: Question) -> bool:
-    return question.model.single_value and unique_register.is_likely(question.history)
+def _has_unique_values(problem: Problem) -> bool:
+    return problem.model.single_value and unique_register.seems_to_have_unique_values(problem.history)
 
 
-SEARCH = Engine("search", lambda _: True, _search, "no faster engine applies")
-IN_ORDER = (
-    Engine("walk", _search_is_slower, _walk, "the order of completions decides it"),
-    Engine("versions", lambda question: question.model.versioned, _versions, "replies carry version numbers"),
-    Engine("register", _has_unique_values, _register, "every value read was written once"),
-    Engine("greedy", _is_crowded_register, _greedy, "so many operations overlap that the first try fits"),
-    Engine(PUT_AND_TAKE, _is_queue, _put_and_take, "each value is put once and taken once"),
-    Engine("results", lambda question: question.model.likely_order is not None, _results, "the results show the order"),
+SEARCH = Engine("search", lambda _: True, _run_search, "no faster engine applies")
+ENGINES_IN_ORDER = (
+    Engine("walk", _is_search_slow_to_start, _run_sequential, "the order of completions decides it"),
+    Engine("versions", lambda problem: problem.model.versioned, _run_versions, "replies carry version numbers"),
+    Engine("register", _has_unique_values, _run_register, "every value read was written once"),
+    Engine("greedy", _is_concurrent_register, _run_greedy, "so many operations overlap that the first try fits"),
+    Engine(QUEUE_ENGINE, _is_queue, _run_queue, "each value is put once and taken once"),
+    Engine(
+        "results",
+        lambda problem: problem.model.likely_order is not None,
+        _run_likely_order,
+        "the results show the order",
+    ),
     SEARCH,
 )
-REFERENCE = Engine("reference", lambda _: True, _reference, "it was requested")
+WING_GONG = Engine("reference", lambda _: True, _run_wing_gong, "it was requested")
 ENGINES = ("auto", "reference", "search", "register")  # that users can request
 NOT_APPLICABLE = (
     "the register engine does not apply: it needs a register in which every value read was written once "
@@ -158,175 +172,191 @@ NOT_APPLICABLE = (
 )
 
 
-def _first_to_ask(question: Question) -> Engine:
-    for engine in IN_ORDER:
-        if engine.applies(question):
+def require_engine(name: str) -> None:
+    """Raise ModelError unless users can request an engine of that name."""
+    if name not in ENGINES:
+        raise ModelError(f"no engine named {name!r}; expected one of {', '.join(ENGINES)}")
+
+
+def is_automatic(name: str) -> bool:
+    """Return whether the user has left the choice of the engine to the dispatcher."""
+    return name == "auto"
+
+
+def _choose_first_engine(problem: Problem) -> Engine:
+    for engine in ENGINES_IN_ORDER:
+        if engine.applies(problem):
             return engine
     raise AssertionError("the search always applies")
 
 
 def decide(history: History, model: Model, engine: str, meter: Meter, load: bool = False) -> Decision:
-    """Return what an engine says of the whole history. With "auto", the first that can decide it is used.
+    """Return an engine's decision on the whole history. With "auto", the first engine that can decide is used.
 
-    `load` allows loading the compiled loops, which takes about half a second. Raises NotApplicableError.
+    `load` allows loading the compiled kernels, which takes about half a second. Raises NotApplicableError.
     """
-    return _decide(Question(history, model, meter, loops_for(len(history), load)), engine)
+    return _run_engines(Problem(history, model, meter, select_backend(len(history), load)), engine)
 
 
-def _decide(question: Question, name: str) -> Decision:
-    if not question.history.columns.events:
-        return Decision(Answer.LINEARIZED, "walk", "there is nothing to order")
-    for engine in IN_ORDER if name == "auto" else (REFERENCE, *IN_ORDER):
-        if engine.applies(question) if name == "auto" else engine.name == name:
-            decision = engine.decide(question)
+def _run_engines(problem: Problem, name: str) -> Decision:
+    """Return the decision of the named engine or, with "auto", of the first that applies and decides."""
+    if not problem.history.columns.events:
+        return Decision(Answer.LINEARIZABLE, "walk", "there is nothing to order")
+    for engine in ENGINES_IN_ORDER if name == "auto" else (WING_GONG, *ENGINES_IN_ORDER):
+        if engine.applies(problem) if name == "auto" else engine.name == name:
+            decision = engine.decide(problem)
             if decision is not None:
-                return replace(decision, why=decision.why or (engine.why if name == "auto" else REFERENCE.why))
+                return replace(decision, why=decision.why or (engine.why if name == "auto" else WING_GONG.why))
     raise NotApplicableError(NOT_APPLICABLE)
 
 
-def refuted(history: History, model: Model, meter: Meter, closely: bool) -> Decision | None:
-    """Return a refutation by the rules of the model or, if `closely`, by a part of the history; else None."""
-    question = Question(history, model, meter, loops_for(len(history)))
-    if not closely and _is_queue(question):
-        found = _put_and_take(question)
-        return found if found and found.answer is Answer.REFUTED else None
-    if not closely:
-        return by_rules(history, model)
+def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool) -> Decision | None:
+    """Try to reject the history by the model's rules or, if `check_parts`, by a part of it. None if that fails."""
+    problem = Problem(history, model, meter, select_backend(len(history)))
+    if not check_parts and _is_queue(problem):
+        decision = _run_queue(problem)
+        return decision if decision and decision.answer is Answer.NOT_LINEARIZABLE else None
+    if not check_parts:
+        return reject_by_rules(history, model)
 
-    def decide_part(part: History, judge: Model) -> Decision:
-        allowance = meter.part(steps=meter.at_most(STEPS_PER_PART))
-        question = Question(part, judge, allowance, loops_for(len(part)), is_part=True)
-        found = _decide(question, "auto" if judge is not model else "search")
-        meter.spend(allowance.steps)
-        return found if meter.read_clock() else replace(found, answer=Answer.EXHAUSTED)
+    def decide_part(part: History, part_model: Model) -> Decision:
+        limited_meter = meter.part(steps=meter.at_most(MAX_STEPS_PER_PART))
+        problem = Problem(part, part_model, limited_meter, select_backend(len(part)), is_part=True)
+        decision = _run_engines(problem, "auto" if part_model is not model else "search")
+        meter.spend(limited_meter.steps)
+        return decision if meter.read_clock() else replace(decision, answer=Answer.OUT_OF_BUDGET)
 
-    return by_parts(history, model, decide_part, meter)
+    return reject_by_parts(history, model, decide_part, meter)
 
 
 class KeyDecisions:
-    """The decisions for all keys that are checked separately, the smallest first. Each is made when it is asked for."""
+    """The decisions for all keys that are checked separately, the smallest first. Each is made on demand."""
 
     def __init__(self, history: History, model: Model, engine: str, meter: Meter, load: bool = False) -> None:
-        """Prepare the decisions. `load` allows loading the compiled loops."""
+        """Prepare the decisions. `load` allows loading the compiled kernels."""
         self._history, self._model, self._engine, self._meter, self._load = history, model, engine, meter, load
-        self._frontier = self._common_search()
+        self._shared_search = self._create_shared_search()
 
-    def _common_search(self) -> "Frontier | None":
-        """Return one compiled search for all keys, if that is the first engine to ask."""
+    def _create_shared_search(self) -> "FrontierSearch | None":
+        """Return one compiled search for all keys, or None unless the search is the first engine to try."""
         history, model, meter = self._history, self._model, self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
-        # Keys are decided one by one, and mostly so short that loading compiled loops would take longer than it saves.
+        # Such keys are decided one by one, and are mostly too short to be worth loading the compiled kernels.
         if model.splits_keys and len(history.columns.keys) > 1 and not model.appends:
             return None
-        loops = loops_for(len(history), self._load)
-        if not loops.compiled:
+        backend = select_backend(len(history), self._load)
+        if not backend.compiled:
             return None
         from splitbrain.checkers.linearizability.search import engine
 
-        def refute(key: int, closely: bool) -> Decision | None:
-            return refuted(self._lazy_part(key), model, meter, closely)
+        def precheck(key: int, check_parts: bool) -> Decision | None:
+            return run_precheck(self._get_key_history(key), model, meter, check_parts)
 
         if model.splits_keys and model.appends:
-            found = engine.of_texts_by_key(history, model, meter, loops, refute)
-            if found is not None:
-                return found
+            string_search = engine.create_string_search(history, model, meter, backend, precheck)
+            if string_search is not None:
+                return string_search
             if len(history.columns.keys) > 1:
                 return None
-        if self._engine == "auto" and _first_to_ask(Question(history, model, meter, loops)) is not SEARCH:
+        if self._engine == "auto" and _choose_first_engine(Problem(history, model, meter, backend)) is not SEARCH:
             return None
-        return engine.of_whole(history, model, meter, loops, refute)
+        return engine.try_create_search(history, model, meter, backend, precheck)
 
     @cached_property
     def split(self) -> KeySplit:
         return KeySplit(self._history)
 
-    def _lazy_part(self, key: int) -> History:
+    def _get_key_history(self, key: int) -> History:
         is_split = self._model.splits_keys and len(self._history.columns.keys) > 1
         return self.split.part(key, lazily=True) if is_split else self._history
 
-    def of_first_keys(self, fewest: int) -> tuple[int, Decision] | None:
-        """Return how many keys one search has linearized, if it is that many, and their orders one after the other.
+    def decide_leading_keys(self, min_keys: int) -> tuple[int, Decision] | None:
+        """Return how many leading keys the shared search has linearized, and their concatenated witnesses.
 
-        The last key is never among them, so that something is left for `after`.
+        Returns None if they are fewer than `min_keys`. The last key is never among them, so that `iterate_from` has one
+        left.
         """
-        frontier = self._frontier
-        if frontier is None or frontier.keys <= fewest:
+        search = self._shared_search
+        if search is None or search.keys <= min_keys:
             return None
-        frontier.answer(self._meter)
-        keys, loops = min(frontier.layout.now.key, frontier.keys - 1), frontier.loops
-        if keys < fewest or self._is_urgent(frontier):
+        search.answer(self._meter)
+        keys, backend = min(search.layout.scalars.key, search.keys - 1), search.backend
+        if keys < min_keys or self._must_confirm_first(search):
             return None
-        order = loops.words(loops.gather(self.split.places(0, keys), frontier.layout.orders(keys)))
-        return keys, Decision(Answer.LINEARIZED, frontier.name, SEARCH.why, order=order)
+        order = backend.to_words(backend.gather(self.split.places(0, keys), search.layout.concatenate_witnesses(keys)))
+        return keys, Decision(Answer.LINEARIZABLE, search.name, SEARCH.why, order=order)
 
     @property
     def answer(self) -> Answer:
         """The answer for the first key without a linearization, or LINEARIZED."""
-        found = self._frontier and self._frontier.answer(self._meter)
-        if found:
-            return found
+        shared_answer = self._shared_search and self._shared_search.answer(self._meter)
+        if shared_answer:
+            return shared_answer
         answers = (decision.answer for _, decision in self)
-        return next((answer for answer in answers if answer is not Answer.LINEARIZED), Answer.LINEARIZED)
+        return next((answer for answer in answers if answer is not Answer.LINEARIZABLE), Answer.LINEARIZABLE)
 
     def __iter__(self) -> Iterator[tuple[History, Decision]]:
         """Yield the history of each key and the decision about it."""
-        return self.after(0)
+        return self.iterate_from(0)
 
-    def after(self, keys: int) -> Iterator[tuple[History, Decision]]:
-        """Yield the same without the keys that `of_first_keys` has returned."""
-        if self._frontier:
-            yield from self._of_common_search(self._frontier, keys)
+    def iterate_from(self, keys: int) -> Iterator[tuple[History, Decision]]:
+        """Yield the history and the decision of each key, skipping the `keys` that `decide_leading_keys` covered."""
+        if self._shared_search:
+            yield from self._iterate_shared_search(self._shared_search, keys)
             return
         searched = 0
         for part in self._history.by_key() if self._model.splits_keys else [self._history]:
-            load = self._load or searched >= SEARCHED_INTERPRETED
+            load = self._load or searched >= MAX_SEARCHED_INTERPRETED
             decision = decide(part, self._model, self._engine, self._meter, load)
             searched += len(part) if decision.engine == SEARCH.name else 0
             yield part, decision
 
-    def _of_common_search(self, frontier: "Frontier", first: int) -> Iterator[tuple[History, Decision]]:
-        urgent = [frontier.layout.now.key] if self._is_urgent(frontier) else []
-        for key in dict.fromkeys([*urgent, *range(first, frontier.keys)]):
-            found = frontier.of_key(key, self._meter)
-            yield self._lazy_part(key), replace(found, why=found.why or SEARCH.why)
+    def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
+        urgent = [search.layout.scalars.key] if self._must_confirm_first(search) else []
+        for key in dict.fromkeys([*urgent, *range(first, search.keys)]):
+            decision = search.decide_key(key, self._meter)
+            yield self._get_key_history(key), replace(decision, why=decision.why or SEARCH.why)
 
-    def _is_urgent(self, frontier: "Frontier") -> bool:
-        """Return whether a key is refuted, and replaying those before it might leave no time to confirm that."""
-        return frontier.answer(self._meter) is Answer.REFUTED and self._meter.is_late
+    def _must_confirm_first(self, search: "FrontierSearch") -> bool:
+        """Return whether a key is rejected, and replaying the keys before it might leave no time to confirm that."""
+        return search.answer(self._meter) is Answer.NOT_LINEARIZABLE and self._meter.is_late
 
 
-def _on_relevant(question: Question, decide: Callable[[Sequence[Operation]], Decision | None]) -> Decision | None:
-    """Return the decision of an engine that gets only the operations that matter, in terms of the whole history."""
-    history, loops = question.history, question.loops
-    places = relevant(history, question.model)
-    found = decide(cached(history.at(places)))
-    if found is None or len(places) == len(history):
-        return found
+def _decide_on_relevant(problem: Problem, decide: Callable[[Sequence[Operation]], Decision | None]) -> Decision | None:
+    """Call `decide` on the operations that can affect the verdict, and map its indexes back to the whole history."""
+    history, backend = problem.history, problem.backend
+    indexes = find_relevant_indexes(history, problem.model)
+    decision = decide(cached(history.at(indexes)))
+    if decision is None or len(indexes) == len(history):
+        return decision
     return replace(
-        found,
-        order=loops.words(loops.gather(places, found.order)) if found.order else (),
-        core=[places[place] for place in found.core],
-        blocked=places[found.blocked] if found.blocked >= 0 else -1,
+        decision,
+        order=backend.to_words(backend.gather(indexes, decision.order)) if decision.order else (),
+        core=[indexes[index] for index in decision.core],
+        blocked=indexes[decision.blocked] if decision.blocked >= 0 else -1,
     )
 
 
-def relevant(history: History, model: Model) -> Sequence[int]:
-    """Return the places of the operations that can affect the verdict.
+def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
+    """Return the indexes of the operations that can affect the verdict.
 
-    A user's model, which may be slow, is asked once for each kind, unless there are too many operations to count the
-    kinds. A built-in model is asked once for each shape, which is all that it looks at, or for each operation.
+    A custom model, which may be slow, is called once for each kind of operation, unless there are too many operations
+    to count the kinds. A built-in model is called once for each shape, which is all that it examines, or for each
+    operation.
     """
-    columns, operations, places = history.columns, history.operations, range(len(history))
-    recorded, ours = operations if isinstance(operations, RecordedOperations) else None, is_ours(model.observes)
-    if recorded is not None and ours:
-        examples, alike = recorded.shapes
-    elif columns.counted or (recorded is None and not ours):
-        examples, alike = columns.kinds, columns.kind
+    columns, operations, all_indexes = history.columns, history.operations, range(len(history))
+    recorded, is_built_in = operations if isinstance(operations, RecordedOperations) else None, is_ours(model.observes)
+    if recorded is not None and is_built_in:
+        examples, example_of = recorded.shapes
+    elif columns.counted or (recorded is None and not is_built_in):
+        examples, example_of = columns.kinds, columns.kind
     else:
         # These outcomes always matter to a built-in data type, which saves most calls.
-        sure = ("ok", "info") if model.datatype in QUEUES else ("ok",) if model.datatype else ()
-        found = array("q", [n for n, one in enumerate(operations) if one.status in sure or model.is_relevant(one)])
-        return found if len(found) < len(places) else places
-    kept = chosen([*map(model.is_relevant, examples)], alike)
-    return kept if len(kept) < len(places) else places
+        relevant_statuses = ("ok", "info") if model.datatype in QUEUES else ("ok",) if model.datatype else ()
+        indexes = array(
+            "q", [n for n, op in enumerate(operations) if op.status in relevant_statuses or model.is_relevant(op)]
+        )
+        return indexes if len(indexes) < len(all_indexes) else all_indexes
+    indexes_kept = chosen([*map(model.is_relevant, examples)], example_of)
+    return indexes_kept if len(indexes_kept) < len(all_indexes) else all_indexes

@@ -1,8 +1,8 @@
-"""A likely order for a register on which very many operations are open at once. Nothing is ever undone.
+"""Guess a linearization of a register with very many concurrent operations, without backtracking.
 
-In a crowd there is nearly always an open write of whatever value is needed, and the hard part is to find a moment for
-each cas. So nothing happens until an operation has to return, and no value is overwritten while a cas could use it.
-Among equals, the operation that returns first goes first.
+Under high concurrency there is nearly always a pending write of whichever value is needed, and the hard part is to find
+a position for each cas. So nothing is linearized until an operation has to return, and no value is overwritten while a
+cas could use it. Among equivalent operations, the one that returns first goes first.
 """
 
 from bisect import insort
@@ -13,74 +13,76 @@ from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, State
 
-CROWD = 40  # open operations
+MIN_CONCURRENCY = 40  # pending operations
 
 
-def is_crowded(history: History) -> bool:
-    """Return whether a crowd is open at some time, without counting operations that never return."""
+def is_highly_concurrent(history: History) -> bool:
+    """Return whether MIN_CONCURRENCY operations are ever pending at once, not counting indeterminate ones."""
     events, count = history.columns.events, 0
     returns = set(events)
-    return any((count := count + (-1 if code < 0 else ~code in returns)) >= CROWD for code in events)
+    return any((count := count + (-1 if code < 0 else ~code in returns)) >= MIN_CONCURRENCY for code in events)
 
 
-class Crowd:
-    """The open operations that have not taken place yet, and the value that the others have left."""
+class GreedyLinearizer:
+    """The pending operations that are not linearized yet, and the current value of the register."""
 
     def __init__(self, model: Model, meter: Meter) -> None:
         self._model, self._meter, self._state = model, meter, model.initial
-        self._reads, self._swaps, self._writes = list[Operation](), list[Operation](), list[Operation]()
-        self._placed: dict[int, Operation] = {}
+        self._reads, self._cas, self._writes = list[Operation](), list[Operation](), list[Operation]()
+        self._linearized: dict[int, Operation] = {}
 
-    def order(self, history: History) -> Sequence[Operation] | None:
+    def linearize(self, history: History) -> Sequence[Operation] | None:
         """Return a linearization, or None, which proves nothing. Raises SpentError."""
         for code in history.columns.events:
-            one = history.operations[max(code, ~code)]
-            if not self._model.is_relevant(one):
+            op = history.operations[max(code, ~code)]
+            if not self._model.is_relevant(op):
                 continue
             if code >= 0:
-                self._call(one)
-            while code < 0 and one.call_rank not in self._placed:
-                if (update := self._towards(one)) is None:
+                self._add_pending(op)
+            while code < 0 and op.call_rank not in self._linearized:
+                if (update := self._choose_update(op)) is None:
                     return None
-                self._take(update)
-        return [*self._placed.values()]
+                self._apply_update(update)
+        return [*self._linearized.values()]
 
-    def _call(self, one: Operation) -> None:
-        if not self._model.is_read_only(one):
-            insort(self._writes if one.f == "write" else self._swaps, one, key=attrgetter("return_rank"))
-        elif self._step(self._state, one) is ILLEGAL:
-            self._reads.append(one)
+    def _add_pending(self, op: Operation) -> None:
+        """Add a pending operation. A read that is legal now is linearized immediately."""
+        if not self._model.is_read_only(op):
+            insort(self._writes if op.f == "write" else self._cas, op, key=attrgetter("return_rank"))
+        elif self._step(self._state, op) is ILLEGAL:
+            self._reads.append(op)
         else:
-            self._placed[one.call_rank] = one
+            self._linearized[op.call_rank] = op
 
-    def _take(self, update: Operation) -> None:
-        (self._writes if update.f == "write" else self._swaps).remove(update)
-        self._state, self._placed[update.call_rank] = self._step(self._state, update), update
+    def _apply_update(self, update: Operation) -> None:
+        """Linearize a write or a cas, and then the reads that it makes legal."""
+        (self._writes if update.f == "write" else self._cas).remove(update)
+        self._state, self._linearized[update.call_rank] = self._step(self._state, update), update
         waiting, self._reads = self._reads, []
         for read in waiting:
-            self._call(read)
+            self._add_pending(read)
 
-    def _towards(self, due: Operation) -> Operation | None:
-        """Return the next update on the way to an operation that has to take place."""
+    def _choose_update(self, returning: Operation) -> Operation | None:
+        """Return the next update to linearize in order to make a returning operation legal, or None."""
         return (
-            (None if due.f == "write" else self._first_of_path(self._state, due))
-            or next((cas for cas in self._swaps if self._step(self._state, cas) is not ILLEGAL), None)
-            or next((write for write in self._writes if self._first_of_path(write.value, due)), None)
+            (None if returning.f == "write" else self._find_enabling_cas(self._state, returning))
+            or next((cas for cas in self._cas if self._step(self._state, cas) is not ILLEGAL), None)
+            or next((write for write in self._writes if self._find_enabling_cas(write.value, returning)), None)
         )
 
-    def _first_of_path(self, start: State, due: Operation) -> Operation | None:
-        """Return the first of the fewest cas that make the operation legal, or itself if it is."""
-        first, reached = {start: due}, [start]
+    def _find_enabling_cas(self, start: State, returning: Operation) -> Operation | None:
+        """Return the first cas of a shortest sequence that makes the operation legal, or itself if it is legal."""
+        first, reached = {start: returning}, [start]
         for state in reached:
-            if self._step(state, due) is not ILLEGAL:
+            if self._step(state, returning) is not ILLEGAL:
                 return first[state]
-            for cas in self._swaps:
+            for cas in self._cas:
                 if (after := self._step(state, cas)) is not ILLEGAL and after not in first:
                     first[after] = cas if state is start else first[state]
                     reached.append(after)
         return None
 
-    def _step(self, state: State, one: Operation) -> State | Illegal:
+    def _step(self, state: State, op: Operation) -> State | Illegal:
         if not self._meter.spend():
             raise SpentError
-        return self._model.step(state, one)
+        return self._model.step(state, op)

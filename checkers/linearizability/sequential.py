@@ -1,4 +1,4 @@
-"""The simplest engine: try the operations in order of completion, which always respects real time."""
+"""The simplest engine: try the operations in completion order, which always respects real time."""
 
 from itertools import pairwise, takewhile
 
@@ -13,7 +13,7 @@ NAME = "walk"
 
 
 def decide(history: History, model: Model, meter: Meter) -> Decision | None:
-    """Return a linearization, or a refutation if no two operations overlap; None if another order may be legal. O(n)"""
+    """Return the decision if completion order is legal or the only order; None if another may be legal. O(n)."""
     operations, observes = history.operations, model.observes
     state, step = in_place(model)
     order: list[int] = []
@@ -21,19 +21,19 @@ def decide(history: History, model: Model, meter: Meter) -> Decision | None:
         if code >= 0 or not observes(operation := operations[~code]):
             continue
         if not meter.spend():
-            return Decision(Answer.EXHAUSTED, NAME, progress=f"{len(order)} operations in order of completion")
+            return Decision(Answer.OUT_OF_BUDGET, NAME, progress=f"{len(order)} operations in order of completion")
         after = step(state, operation)
         if isinstance(after, Illegal):
-            if model.datatype in QUEUES or not _is_sequential(history, model, ~code):  # their engine says why
+            if model.datatype in QUEUES or not _is_sequential(history, model, ~code):  # that engine explains better
                 return None
-            return Decision(Answer.REFUTED, NAME, blocked=~code)
+            return Decision(Answer.NOT_LINEARIZABLE, NAME, blocked=~code, is_exhaustive=True)
         state = after
         order.append(~code)
-    return Decision(Answer.LINEARIZED, NAME, order=order)
+    return Decision(Answer.LINEARIZABLE, NAME, order=order)
 
 
 def _is_sequential(history: History, model: Model, last: int) -> bool:
-    """Return whether, until the operation at place `last` returned, no two operations overlapped."""
+    """Return whether no two operations overlapped before the operation at index `last` returned."""
     end = history.operations[last].return_rank
-    begun = filter(model.is_relevant, takewhile(lambda one: one.call_rank < end, history))
-    return all(first.return_rank < second.call_rank for first, second in pairwise(begun))
+    started = filter(model.is_relevant, takewhile(lambda op: op.call_rank < end, history))
+    return all(first.return_rank < second.call_rank for first, second in pairwise(started))

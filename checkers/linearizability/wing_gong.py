@@ -1,23 +1,21 @@
-"""The reference search, written to be read. It takes any model.
+"""The Wing-Gong search (1993) with Lowe's cache (2017), over a networkx graph. Start reading here.
 
-This is Wing and Gong's search (1993) with Lowe's memoization (2017), on the graph of real-time precedence: take an
-operation whose predecessors were all taken, apply the model, remember the configuration, continue; backtrack when
-stuck. Three rules shorten it. A read that agrees is taken at once, since every order that takes it later works as well
-with it first. The same is true of an operation that commutes with everything it need not precede (`Hints.commutes`).
-Equal operations that never returned are interchangeable, and are taken in order of their calls.
+An operation is enabled once every operation that returned before its call has been linearized. The search picks an
+enabled operation, applies it to the model, and continues from the new configuration. It backtracks when no enabled
+operation is legal, and never visits a configuration twice.
 
-All other engines are tested against this one, and a refutation of theirs counts only once this search has confirmed it.
-networkx takes longer to load than most histories to check, so it is loaded with the first graph.
+It works for any model and is written to be read. All other engines are tested against it, and a counterexample of
+theirs counts only once this search has rejected it. Users select it with `--engine reference`.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from heapq import heappop, heappush
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from splitbrain.checkers.budget import Budget, Meter, paced, size_of
+from splitbrain.checkers.budget import Meter, SpentError, paced, size_of
 from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
@@ -27,139 +25,181 @@ if TYPE_CHECKING:
     import networkx as nx
 
 NAME = "reference"
-BYTES_OF_A_FRAME, BYTES_OF_A_MEMORY = 500, 300
-BYTES_OF_A_NODE, BYTES_OF_AN_EDGE = 600, 130
+BYTES_PER_FRAME, BYTES_PER_CACHE_ENTRY = 500, 300
+BYTES_PER_NODE, BYTES_PER_EDGE = 600, 130
 
 
-class _Frame(msgspec.Struct):
-    """A configuration on the path: what is linearized (a bit for each operation), the state, and what can be taken
-    next.
-    """
+class Configuration(msgspec.Struct):
+    """A point in the search. Operations are identified by their indexes."""
 
-    linearized: int
+    linearized: int  # a bit for each operation
     state: State
-    enabled: tuple[int, ...]
-    untried: Iterator[int]
-    taken: int = -1
+    enabled: tuple[int, ...]  # not linearized, but all their predecessors are
+    last: int = -1  # the operation that led here
 
 
 def search(operations: Sequence[Operation], model: Model, meter: Meter) -> Decision:
-    """Return a linearization of all operations that returned and some of those that did not, or a refutation.
+    """Decide whether all completed operations, and any subset of the indeterminate ones, can be linearized.
 
-    Each configuration is visited at most once; there are exponentially many in the number of concurrent operations. The
-    `states` of a refutation are those in which only the last operation to return was missing.
+    The time is exponential in the number of concurrent operations. The `states` of a negative decision are those in
+    which only the last operation to return was missing.
     """
-    held = meter.bytes
-    found = _searched(operations, model, meter)
-    meter.bytes = held
-    return found
+    bytes_before = meter.bytes
+    try:
+        return _search_depth_first(operations, model, meter)
+    except SpentError:
+        return Decision(Answer.OUT_OF_BUDGET, NAME, progress=f"{meter.steps} steps")
+    finally:
+        meter.bytes = bytes_before
 
 
-def precedence(operations: Sequence[Operation], meter: Meter | None = None) -> "nx.DiGraph[int] | None":
-    """Return the transitive reduction of real-time precedence, or None if the budget runs out.
+def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Meter) -> Decision:
+    """Return the decision of `search`. Raises SpentError."""
+    graph = build_precedence_graph(operations, meter)
+    reductions = _Reductions(operations, model)
+    graph.add_edges_from(reductions.order_equivalent_operations())
+    cache = _Cache(len(operations), meter)
 
-    The nodes are places. There is an edge from `a` to `b` if `a` returned before `b` was called, and no operation was
+    def successors(config: Configuration) -> Iterator[Configuration]:
+        for index in reductions.reads_first(config.enabled):
+            _charge(meter, steps=1)
+            state = reductions.step(config.state, operations[index])
+            if isinstance(state, Illegal):
+                continue
+            linearized = config.linearized | 1 << index
+            if cache.add(linearized, state):
+                yield Configuration(linearized, state, _enabled_after(graph, config.enabled, index, linearized), index)
+            if reductions.needs_no_alternative(index, linearized):
+                return
+
+    completed, last = _find_completed(operations)
+    states_before_last: dict[State, None] = {}
+    root = Configuration(0, model.initial, tuple(node for node, degree in paced(graph.in_degree()) if degree == 0))
+    stack = [(root, successors(root))]
+    while stack:
+        config, untried = stack[-1]
+        missing = completed & ~config.linearized
+        if not missing:
+            return Decision(Answer.LINEARIZABLE, NAME, order=[config.last for config, _ in stack[1:]])
+        if missing == 1 << last:
+            states_before_last[config.state] = None
+        if child := next(untried, None):
+            _charge(meter, size=_frame_size(child))
+            stack.append((child, successors(child)))
+        else:
+            meter.bytes -= _frame_size(config)
+            stack.pop()
+    return Decision(Answer.NOT_LINEARIZABLE, NAME, blocked=last, states=tuple(sorted(states_before_last, key=repr)))
+
+
+def build_precedence_graph(operations: Sequence[Operation], meter: Meter) -> "nx.DiGraph[int]":
+    """Return the transitive reduction of real-time precedence. Raises SpentError.
+
+    The nodes are indexes. There is an edge from `a` to `b` if `a` returned before `b` was called, and no operation was
     both called and returned in between. O(n log n + edges), with up to n^2 / 4 edges.
     """
-    import networkx as nx
+    import networkx as nx  # takes longer to import than most histories take to check
 
-    meter = meter or Meter(Budget())
-    if not meter.spend(0, BYTES_OF_A_NODE * len(operations)):
-        return None
+    _charge(meter, size=BYTES_PER_NODE * len(operations))
     graph: nx.DiGraph[int] = nx.DiGraph()
     graph.add_nodes_from(paced(range(len(operations))))
-    latest: list[tuple[int, int]] = []  # (return rank, place) of those that are directly before whatever comes next
-    pending: list[tuple[int, int, int]] = []  # (return rank, call rank, place), the next to return first
-    for place in sorted(range(len(operations)), key=lambda place: operations[place].call_rank):
-        operation = operations[place]
-        while pending and pending[0][0] < operation.call_rank:
+    latest: list[tuple[int, int]] = []  # (return rank, index) of the direct predecessors of the next call
+    pending: list[tuple[int, int, int]] = []  # a heap of (return rank, call rank, index)
+    for index in sorted(range(len(operations)), key=lambda index: operations[index].call_rank):
+        op = operations[index]
+        while pending and pending[0][0] < op.call_rank:
             return_rank, call_rank, returned = heappop(pending)
             latest = [entry for entry in latest if entry[0] > call_rank]
             latest.append((return_rank, returned))
-        if not (meter.spend(0, BYTES_OF_AN_EDGE * len(latest)) and meter.read_clock()):
-            return None
-        graph.add_edges_from((earlier, place) for _, earlier in latest)
-        if operation.returned:
-            heappush(pending, (operation.return_rank, operation.call_rank, place))
+        meter.read_clock()
+        _charge(meter, size=BYTES_PER_EDGE * len(latest))
+        graph.add_edges_from((earlier, index) for _, earlier in latest)
+        if op.returned:
+            heappush(pending, (op.return_rank, op.call_rank, index))
     return graph
 
 
-def _searched(operations: Sequence[Operation], model: Model, meter: Meter) -> Decision:
-    graph = precedence(operations, meter)
-    if graph is None:
-        return _exhausted(meter)
-    graph.add_edges_from(_unfinished_twins(operations))
-    merged = model.normalizer(operations) if model.normalizer is not None else None
-    looks = [model.is_read_only(operation) for operation in paced(operations)]
-    commutes = [model.commutes is not None and model.commutes(operation) for operation in paced(operations)]
-    tied = sorted(
-        (place for place, free in enumerate(commutes) if not free), key=lambda place: operations[place].call_rank
-    )
-    returned = [place for place, operation in enumerate(paced(operations)) if operation.returned]
-    required = int("0" + "".join("01"[one.returned] for one in reversed(operations)), 2)
-    last = max(returned, key=lambda place: operations[place].return_rank, default=0)
-    bits = len(operations) // 8 + BYTES_OF_A_MEMORY
-    sources = tuple(place for place, earlier in paced(graph.in_degree()) if not earlier)
-    path = [_Frame(0, model.initial, sources, iter(sources))]
-    seen = {(0, exact_key(model.initial))}
-    before_last: dict[State, None] = {}
-    while path:
-        frame = path[-1]
-        missing = required & ~frame.linearized
-        if not missing:
-            return Decision(Answer.LINEARIZED, NAME, order=[step.taken for step in path[:-1]])
-        if missing == 1 << last:
-            before_last[frame.state] = None
-        for place in frame.untried:
-            state = model.step(frame.state, operations[place])
-            if not meter.spend():
-                return _exhausted(meter)
-            if merged is not None and not isinstance(state, Illegal):
-                state = merged(state)
-            linearized = frame.linearized | 1 << place
-            if isinstance(state, Illegal):
-                continue
-            if looks[place] or (
-                commutes[place] and operations[place].return_rank < _first_call(operations, tied, linearized)
-            ):
-                frame.untried = iter(())
-            if (configuration := (linearized, exact_key(state))) in seen:
-                continue
-            freed = [later for later in graph.successors(place) if _all_in(graph.predecessors(later), linearized)]
-            enabled = (*(other for other in frame.enabled if other != place), *freed)
-            if not meter.spend(0, bits + size_of(state) + BYTES_OF_A_FRAME + 8 * len(enabled)):
-                return _exhausted(meter)
-            seen.add(configuration)
-            frame.taken = place
-            observers_first = sorted(enabled, key=looks.__getitem__, reverse=True)
-            path.append(_Frame(linearized, state, enabled, iter(observers_first)))
-            break
-        else:
-            path.pop()
-            meter.bytes -= BYTES_OF_A_FRAME + 8 * len(frame.enabled)
-    states = tuple(sorted(before_last, key=repr))
-    return Decision(Answer.REFUTED, NAME, blocked=last, states=states)
+def _enabled_after(graph: "nx.DiGraph[int]", enabled: tuple[int, ...], index: int, linearized: int) -> tuple[int, ...]:
+    """Return the operations that are enabled once `index` is linearized. `linearized` includes it."""
+    unblocked = [
+        later
+        for later in graph.successors(index)
+        if all(linearized >> earlier & 1 for earlier in graph.predecessors(later))
+    ]
+    return *(other for other in enabled if other != index), *unblocked
 
 
-def _unfinished_twins(operations: Sequence[Operation]) -> Iterator[tuple[int, int]]:
-    """Yield the place of each unfinished operation with that of the next one of its kind."""
-    alike: dict[object, list[int]] = {}
-    for place, one in enumerate(operations):
-        if not one.returned:
-            alike.setdefault(kind_key(one), []).append(place)
-    for places in alike.values():
-        yield from pairwise(sorted(places, key=lambda place: operations[place].call_rank))
+def _find_completed(operations: Sequence[Operation]) -> tuple[int, int]:
+    """Return a bit set of the operations that returned, and the index of the last to return."""
+    bits = "".join("1" if op.returned else "0" for op in reversed(operations))  # summing bits would be quadratic
+    returns = ((op.return_rank, index) for index, op in enumerate(paced(operations)) if op.returned)
+    return int(bits or "0", 2), max(returns, default=(0, 0))[1]
 
 
-def _first_call(operations: Sequence[Operation], tied: Sequence[int], linearized: int) -> int:
-    """Return when the first remaining operation that does not commute was called."""
-    return next((operations[node].call_rank for node in tied if not linearized >> node & 1), NEVER)
+class _Reductions:
+    """Rules that skip part of the search without changing its answer."""
+
+    def __init__(self, operations: Sequence[Operation], model: Model) -> None:
+        self._operations, self._model = operations, model
+        self._normalize = model.normalizer(operations) if model.normalizer is not None else None
+        self._is_read = [model.is_read_only(op) for op in paced(operations)]
+        self._commutes = [model.commutes is not None and model.commutes(op) for op in paced(operations)]
+        self._not_commuting = sorted(
+            (op.call_rank, index) for index, op in enumerate(operations) if not self._commutes[index]
+        )
+
+    def order_equivalent_operations(self) -> Iterator[tuple[int, int]]:
+        """Yield edges that put equal indeterminate operations in call order. They are interchangeable."""
+        by_kind: dict[object, list[int]] = {}
+        for index, op in enumerate(self._operations):
+            if not op.returned:
+                by_kind.setdefault(kind_key(op), []).append(index)
+        for indexes in by_kind.values():
+            yield from pairwise(sorted(indexes, key=lambda index: self._operations[index].call_rank))
+
+    def reads_first(self, enabled: Sequence[int]) -> list[int]:
+        """Return the enabled operations with the reads first, since a legal read makes the others unnecessary."""
+        return sorted(enabled, key=self._is_read.__getitem__, reverse=True)
+
+    def step(self, state: State, op: Operation) -> State | Illegal:
+        """Apply the model, and merge states that no operation of this history can distinguish."""
+        after = self._model.step(state, op)
+        return after if self._normalize is None or isinstance(after, Illegal) else self._normalize(after)
+
+    def needs_no_alternative(self, index: int, linearized: int) -> bool:
+        """Return whether every linearization with this legal operation later also works with it now.
+
+        That holds for a read, and for an operation that commutes with everything that it does not have to precede.
+        """
+        if not self._commutes[index] or self._is_read[index]:
+            return self._is_read[index]
+        remaining_calls = (call for call, other in self._not_commuting if not linearized >> other & 1)
+        return self._operations[index].return_rank < next(remaining_calls, NEVER)
 
 
-def _exhausted(meter: Meter) -> Decision:
-    return Decision(Answer.EXHAUSTED, NAME, progress=f"{meter.steps} steps")
+class _Cache:
+    """The configurations that were visited. Two are equal if they have the same operations and the same state."""
+
+    def __init__(self, operation_count: int, meter: Meter) -> None:
+        self._visited: set[tuple[int, object]] = set()
+        self._entry_size, self._meter = operation_count // 8 + BYTES_PER_CACHE_ENTRY, meter
+
+    def add(self, linearized: int, state: State) -> bool:
+        """Add a configuration, and return whether it is new. Raises SpentError."""
+        key = linearized, exact_key(state)
+        if key in self._visited:
+            return False
+        _charge(self._meter, size=self._entry_size + size_of(state))
+        self._visited.add(key)
+        return True
 
 
-def _all_in(places: Iterable[int], linearized: int) -> bool:
-    """Return whether all these operations are linearized."""
-    return all(linearized >> place & 1 for place in places)
+def _frame_size(config: Configuration) -> int:
+    """Return the approximate bytes that a configuration occupies while it is on the stack."""
+    return BYTES_PER_FRAME + 8 * len(config.enabled)
+
+
+def _charge(meter: Meter, steps: int = 0, size: int = 0) -> None:
+    """Count steps and bytes against the budget, and raise SpentError if it is exceeded."""
+    if not meter.spend(steps, size):
+        raise SpentError(meter.exhausted)

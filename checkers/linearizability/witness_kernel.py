@@ -1,16 +1,16 @@
-"""The replay of a witness on integers, for histories so long that building operations takes longer than deciding them.
+"""Replay a witness on integers, for histories so long that building their operations takes longer than the check.
 
-It knows nothing of any engine.
+It shares no reasoning with any engine.
 """
 
-from splitbrain.checkers.linearizability.queue.heap_kernel import pop, push
-from splitbrain.checkers.linearizability.queue.sweep_kernel import FIFO, LIFO, PRIORITY, PUT
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.queue.heap_kernel import heap_pop, heap_push
+from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, FIFO, LIFO, PRIORITY
 
-UNPLACED = -1  # the position of a relevant operation; that of the others is 0
+NOT_LINEARIZED = -1  # the position of a relevant operation; that of the others is 0
 
 
-def keeps_real_time(
+def respects_real_time(
     order: Integers,
     relevant: Integers,
     events: Integers,
@@ -19,25 +19,25 @@ def keeps_real_time(
     returned: Integers,
     latest: Integers,
 ) -> bool:
-    """Return whether all relevant operations that returned are placed, each after all that precede it on its key."""
+    """Return whether `order` has each relevant completed operation once, after all that precede it on its key."""
     for operation in relevant:
-        position[operation] = UNPLACED
+        position[operation] = NOT_LINEARIZED
     for number in range(len(order)):
-        if position[order[number]] != UNPLACED:
+        if position[order[number]] != NOT_LINEARIZED:
             return False
         position[order[number]] = number + 1
     for code in events:
         if code >= 0:
             if 0 < position[code] < latest[key[code]]:
                 return False
-        elif position[~code] == UNPLACED:
+        elif position[~code] == NOT_LINEARIZED:
             return False
         else:
             latest[key[~code]], returned[~code] = max(latest[key[~code]], position[~code]), 1
     return True
 
 
-def takes_in_turn(
+def is_legal_queue_order(
     order: Integers,
     discipline: int,
     role: Integers,
@@ -46,24 +46,24 @@ def takes_in_turn(
     wanted: Integers,
     held: Integers,
 ) -> bool:
-    """Return whether each take that returned got the value whose turn it was, or 0 if there was none.
+    """Return whether each completed dequeue or pop in `order` returned the next element, or 0 if there was none.
 
-    An unordered queue may deliver as it likes, and does so here in the order in which values are `wanted`.
+    An unordered queue may deliver in any order, and here does so in the order in which the values are `wanted`.
     """
     count = len(order)
     for number in range(count):
-        if role[order[number]] != PUT:
+        if role[order[number]] != ADD:
             wanted[value[order[number]]] = count - number
     for number in range(count):
         operation = order[number]
-        its = value[operation]
-        if role[operation] != PUT:
-            if (pop(held) if held[0] else 0) != its and returned[operation]:
+        element = value[operation]
+        if role[operation] != ADD:
+            if (heap_pop(held) if held[0] else 0) != element and returned[operation]:
                 return False
         elif discipline == FIFO:
-            push(held, number, its)
+            heap_push(held, number, element)
         elif discipline == LIFO:
-            push(held, count - number, its)
+            heap_push(held, count - number, element)
         else:
-            push(held, its if discipline == PRIORITY else count - wanted[its], its)
+            heap_push(held, element if discipline == PRIORITY else count - wanted[element], element)
     return True

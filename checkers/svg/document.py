@@ -5,8 +5,13 @@ from math import cos, pi, sin
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
-from splitbrain.checkers.linearizability.counterexample.value_graph import Edge, cycle, value_graph, with_writers
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.value_graph import (
+    Edge,
+    add_writers,
+    build_value_graph,
+    find_shortest_cycle,
+)
 from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.checkers.svg.cycle import cycle_svg
 from splitbrain.checkers.svg.history import STYLE, WIDTH, Drawing, escape, picture
@@ -37,7 +42,7 @@ def svg(violation: Violation | IsolationAnomaly) -> str:
     sentence = [_text(8, LINE * number, text, "verdict") for number, text in enumerate(head, 1)]
     drawings = [
         Drawing("\n".join(sentence), LINE * len(head) + 10),
-        picture(counterexample(violation)),
+        picture(serialize_violation(violation)),
         value_cycle(violation),
     ]
     parts, height = [], 0
@@ -54,8 +59,8 @@ def value_cycle(violation: Violation) -> Drawing:
 
     Return an empty drawing if there are none.
     """
-    graph = value_graph(with_writers(violation.window, violation.prefix, violation.judge), violation.judge)
-    edges = cycle(graph) if graph is not None else ()
+    graph = build_value_graph(add_writers(violation.window, violation.prefix, violation.judge), violation.judge)
+    edges = find_shortest_cycle(graph) if graph is not None else ()
     if graph is None or (not edges and all(written for _, written in graph.nodes(data="written"))):
         return Drawing("", 0)
     circle_height = 2 * (RADIUS + NODE + MARGIN)

@@ -13,7 +13,7 @@ from splitbrain.checkers.history import History, Status
 from splitbrain.checkers.history.display import one_line, shown, shown_key
 from splitbrain.checkers.history.display_times import Times, TimeSpan
 from splitbrain.checkers.history.values import plain
-from splitbrain.checkers.linearizability.counterexample.serialize import window_operation
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_operation
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parsed, recorded_steps
 from splitbrain.checkers.models.type_mismatch import MistypedReply
@@ -114,7 +114,7 @@ class Proofs:
         """Raises ModelError if the value only has another type than one that was written: the client's mistake."""
         table, value = self._all.table, self._values(read)[position]
         key = int(table.key[read])
-        for step, other in enumerate(self._all.loops.shared(table.key)):
+        for step, other in enumerate(self._all.loops.writable_view(table.key)):
             if other == key and table.action[step] == dependencies.WRITE:
                 written = self._all.step(step).value
                 _require(written != value, f"nobody wrote {shown(value)}")
@@ -251,7 +251,7 @@ def _window(history: History, are_lists: bool, steps: Mapping[int, Sequence[Tran
         Transaction(
             name=_name(place),
             steps=_text(steps[place], are_lists, operation.status),
-            **asdict(window_operation(operation, times)),
+            **asdict(serialize_operation(operation, times)),
         )
         for place, operation in operations.items()
     ]

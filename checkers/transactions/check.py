@@ -12,9 +12,8 @@ import msgspec
 from splitbrain.checkers.budget import Meter, SpentError
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import OK
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import LONG, compiled, interpreted
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Backend, Integers
+from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS, get_python_backend, load_numba_backend
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
 from splitbrain.checkers.models.type_mismatch import MistypedReply
@@ -38,14 +37,14 @@ _SHARE = 0.2  # of the time that is left, for the search of a level that nobody 
 
 
 def check_isolation(
-    history: History, model: str, isolation: str | None, meter: Meter, loops: Loops | None = None
+    history: History, model: str, isolation: str | None, meter: Meter, loops: Backend | None = None
 ) -> Result:
     """Return whether the history satisfies the level, by default the strongest. Raises ModelError.
 
     O(n) for lists, unless appends that nobody read must be put in order for snapshot isolation.
     """
     asked = STRICT_SERIALIZABLE if isolation is None else level_named(isolation)
-    loops = loops or (compiled() if len(history) >= LONG else None) or interpreted()
+    loops = loops or (load_numba_backend() if len(history) >= JIT_MIN_OPERATIONS else None) or get_python_backend()
     unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
         transactions = Transactions(history, model == LIST_APPEND, loops, meter)
@@ -88,7 +87,7 @@ class _Findings:
                     self._decide(level)
                 except SpentError as spent:
                     self._given_up[level] = str(spent)
-        may_have_failed = any(status != OK for status in transactions.loops.shared(transactions.table.status))
+        may_have_failed = any(status != OK for status in transactions.loops.writable_view(transactions.table.status))
         if not self._witnesses and (self._is_open(READ_UNCOMMITTED) or may_have_failed):
             try:
                 self._allow_dirty_reads()
@@ -151,7 +150,7 @@ class _Findings:
         if level is None:
             reason = f"{asked.name} is undecided: {self._given_up[asked]}; a longer time limit may decide it"
             return replace(unknown, reason=f"{reason}. {found.summary}.")
-        schedule, commits = map(self._transactions.loops.words, self._witnesses[level])
+        schedule, commits = map(self._transactions.loops.to_words, self._witnesses[level])
         order = "snapshots and commits" if level.snapshots else "serial order" if level.last_kind == RW else "commits"
         reason = f"{asked.name}, {len(history)} transaction{'s' * (len(history) != 1)} ({order} replayed)"
         if level is not STRICT_SERIALIZABLE or level is not asked:

@@ -10,7 +10,7 @@ from splitbrain.checkers.history.columnar.events import FAIL, INFO, TYPES, Numbe
 from splitbrain.checkers.history.columnar.lazy_json import TextTable
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import shown
-from splitbrain.checkers.jit.backend import Loops
+from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, steps_of
 from splitbrain.checkers.transactions.kernels import dependencies, json_scan
@@ -42,7 +42,7 @@ class Transactions:
     transaction without an answer counts as failed, which leaves the fewest dependencies.
     """
 
-    def __init__(self, history: History, are_lists: bool, loops: Loops, meter: Meter, dirty: bool = False) -> None:
+    def __init__(self, history: History, are_lists: bool, loops: Backend, meter: Meter, dirty: bool = False) -> None:
         self.history, self.loops, self.is_dirty = history, loops, dirty
         self._steps: dict[int, list[TransactionStep]] = {}
         scanned = _scanned(history, loops) if are_lists else None
@@ -51,25 +51,25 @@ class Transactions:
         for transaction in paced(range(len(history) if dirty else 0)):
             if table.status[transaction] == INFO:
                 table.status[transaction] = FAIL
-        self._require_unique(*loops.of(dependencies.resolve)(table, dirty))
+        self._require_unique(*loops.compile(dependencies.resolve)(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
         self.versions = Versions(*(loops.filled(size, NONE) for size in sizes))
         for infer in (dependencies.link_own_writes, dependencies.find_internal):
             require_budget(meter)
-            loops.of(infer)(table, self.versions)
+            loops.compile(infer)(table, self.versions)
         for examine in (dependencies.examine_reads, dependencies.order_versions):
             require_budget(meter)
-            loops.of(examine)(table, self.versions, dirty)
+            loops.compile(examine)(table, self.versions, dirty)
         self.dependencies = self._dependencies()
 
     def _dependencies(self) -> Dependencies:
         loops, table, versions = self.loops, self.table, self.versions
         found = Dependencies(*(loops.filled(_EDGES_A_STEP * len(table.key), 0) for _ in Dependencies._fields))
         first_reader = loops.filled(table.keys, NONE)
-        count = loops.of(dependencies.of_reads)(table, versions, found, first_reader)
-        count = loops.of(dependencies.of_unordered)(table, versions, found, first_reader, count)
+        count = loops.compile(dependencies.of_reads)(table, versions, found, first_reader)
+        count = loops.compile(dependencies.of_unordered)(table, versions, found, first_reader, count)
         if not table.are_lists:
-            count = loops.of(dependencies.of_overwrites)(table, versions, found, count)
+            count = loops.compile(dependencies.of_overwrites)(table, versions, found, count)
         return Dependencies(*(column[:count] for column in found))
 
     def _require_unique(self, first: int, second: int) -> None:
@@ -99,7 +99,7 @@ class Transactions:
         return self.steps(transaction)[int(step - self.table.first_step[transaction])]
 
 
-def _scanned(history: History, loops: Loops) -> Table | None:
+def _scanned(history: History, loops: Backend) -> Table | None:
     """Return the table of a history whose values are still text, if they are simple enough."""
     operations = history.operations
     if not (loops.compiled and isinstance(operations, RecordedOperations)):
@@ -108,16 +108,16 @@ def _scanned(history: History, loops: Loops) -> Table | None:
     if not isinstance(texts, TextTable) or recording.key is not None:
         return None
     columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
-    recorded = json_scan.Recorded(loops.bytes_of(texts.text), *map(loops.array, columns))
+    recorded = json_scan.Recorded(loops.view_bytes(texts.text), *map(loops.array, columns))
     count, steps, values = len(history), len(texts.text) // 8 + 1, len(texts.text) // 2  # unused pages cost nothing
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
     table = Table(True, 0, loops.array(history.columns.events), *(loops.filled(size, 0) for size in sizes))
-    steps = loops.of(json_scan.scan)(recorded, table)
+    steps = loops.compile(json_scan.scan)(recorded, table)
     if steps == NONE:
         return None
-    loops.of(json_scan.renumber)(table.process)
+    loops.compile(json_scan.renumber)(table.process)
     return table._replace(
-        keys=loops.of(json_scan.renumber)(table.key[:steps]),
+        keys=loops.compile(json_scan.renumber)(table.key[:steps]),
         transaction=table.transaction[:steps],
         action=table.action[:steps],
         key=table.key[:steps],
@@ -125,7 +125,7 @@ def _scanned(history: History, loops: Loops) -> Table | None:
     )
 
 
-def _tabulated(history: History, are_lists: bool, loops: Loops, meter: Meter) -> Table:
+def _tabulated(history: History, are_lists: bool, loops: Backend, meter: Meter) -> Table:
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
     first_step, first_value = array("q", [0]), array("q", [0])
     processes, keys, numbers = Numbers(), Numbers(), Numbers()

@@ -34,13 +34,13 @@ class Search:
     def __init__(self, graph: LevelGraph, meter: Meter) -> None:
         self._graph, self._meter, self._width = graph, meter, graph.edges.width
         loops, table, versions = graph.transactions.loops, graph.transactions.table, graph.transactions.versions
-        self._order, self._place = loops.shared(graph.order), loops.shared(graph.place)
-        self._known = [loops.shared(column) for column in graph.edges[1:]]
-        self._transaction, self._key = loops.shared(table.transaction), loops.shared(table.key)
-        self._first_step = loops.shared(table.first_step)
+        self._order, self._place = loops.writable_view(graph.order), loops.writable_view(graph.place)
+        self._known = [loops.writable_view(column) for column in graph.edges[1:]]
+        self._transaction, self._key = loops.writable_view(table.transaction), loops.writable_view(table.key)
+        self._first_step = loops.writable_view(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        for step, is_unordered in enumerate(paced(loops.shared(versions.unordered))):
+        for step, is_unordered in enumerate(paced(loops.writable_view(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
             elif not table.are_lists and versions.seen[step] == 1:

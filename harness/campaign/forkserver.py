@@ -30,7 +30,7 @@ NEEDED = (
     "splitbrain.harness.cli",
     "splitbrain.harness.commands.run",
     "splitbrain.harness.workloads.register",
-    "splitbrain.checkers.linearizability.check",
+    "splitbrain.checkers.api",
 )
 """Modules that import all that simulated runs need. Importing them starts no thread, which a fork would lack."""
 _PR_SET_PDEATHSIG = 1

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.anomalies.legacy_rule import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.history import NEMESIS, Event, History
-from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
@@ -95,7 +95,7 @@ def _find_failures(result: Result, history: History, search: _Search) -> Iterato
 
 
 def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bool]:
-    from splitbrain.checkers.anomalies.find_all import find_all_violations  # valid runs do not need it
+    from splitbrain.checkers.all_violations import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
     # The reason may say how few keys the workload's check has looked at, which is no longer true.
@@ -104,7 +104,7 @@ def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bo
 
 
 def _find_anomalies(result: Result, history: History, search: _Search) -> tuple[list[Failure], bool]:
-    from splitbrain.checkers.anomalies.lost_transaction_writes import find_lost_writes
+    from splitbrain.checkers.lost_transaction_writes import find_lost_writes
 
     isolation = result.isolation
     assert isolation is not None, "the result is about transactions"
@@ -128,7 +128,9 @@ def _first_failure(result: Result, history: History) -> Failure:
 
 
 def _describe(violation: Violation, reason: str = "") -> Failure:
-    return Failure(reason or f"not linearizable. {violation.statement}", violation.table(), counterexample(violation))
+    return Failure(
+        reason or f"not linearizable. {violation.statement}", violation.table(), serialize_violation(violation)
+    )
 
 
 def _spellings(value: object) -> Iterator[str]:

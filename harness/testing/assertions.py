@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.linearizability.check import check
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Verdict
 

@@ -21,12 +21,12 @@ if TYPE_CHECKING:
     from splitbrain import generators as generators
     from splitbrain import models as models
     from splitbrain import strategies as strategies
+    from splitbrain.checkers.api import check as check
     from splitbrain.checkers.budget import Budget as Budget
     from splitbrain.checkers.history import Event as Event
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizability.check import check as check
     from splitbrain.checkers.linearizability.indeterminate import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
@@ -61,7 +61,7 @@ _MODULES = {
     "checkers.budget": ("Budget",),
     "checkers.linearizability.indeterminate": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
-    "checkers.linearizability.check": ("check",),
+    "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
     "checkers.result": ("Result", "Verdict", "Violation"),

@@ -7,8 +7,8 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import compiled, interpreted
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.linearizability.dispatch import decide
 
 
@@ -21,13 +21,13 @@ def corpus() -> Path:
 
 
 @pytest.fixture(params=["interpreted", "compiled"])
-def loops(request: pytest.FixtureRequest) -> Loops:
+def loops(request: pytest.FixtureRequest) -> Backend:
     """The loops, interpreted and compiled."""
     if request.param == "interpreted":
-        return interpreted()
+        return get_python_backend()
     pytest.importorskip("numba", reason="the compiled loops need numba")
     request.getfixturevalue("compiled_search")
-    loops = compiled()
+    loops = load_numba_backend()
     assert loops is not None
     return loops
 

@@ -22,8 +22,8 @@ from splitbrain.checkers import (
     merge,
     models,
 )
-from splitbrain.checkers.jit.loader import interpreted
-from splitbrain.checkers.linearizability.search.state_table_cache import graph_for
+from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.linearizability.search.state_table_cache import get_state_table
 from support import ROOT
 
 
@@ -227,10 +227,10 @@ def test_threads_may_check_at_once() -> None:
 
 def test_no_two_threads_share_a_graph_of_states() -> None:
     history, model = History.of_operations([op("add", 1, 0, 1)]), models.get("counter")
-    here = graph_for(history, model, interpreted())
-    assert graph_for(history, models.get("counter"), interpreted()) is here
+    here = get_state_table(history, model, get_python_backend())
+    assert get_state_table(history, models.get("counter"), get_python_backend()) is here
     with ThreadPoolExecutor(1) as pool:
-        assert pool.submit(graph_for, history, model, interpreted()).result() is not here
+        assert pool.submit(get_state_table, history, model, get_python_backend()).result() is not here
 
 
 def test_what_must_have_happened_is_asked_of_the_package() -> None:

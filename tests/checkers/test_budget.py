@@ -14,7 +14,7 @@ from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.indeterminate import unfinished
-from splitbrain.checkers.linearizability.wing_gong import precedence, search
+from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep
 
 
@@ -89,13 +89,13 @@ def test_a_dense_graph_of_precedence_is_not_drawn_past_the_budget() -> None:
     history = History.of_operations([*early, *late])
     limit = 10_000_000
     tracemalloc.start()
-    order = precedence(history.operations, Meter(Budget(bytes=limit)))
+    order = build_precedence_graph(history.operations, Meter(Budget(bytes=limit)))
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert order is None
     assert peak < 1.1 * limit
     ticks = iter(range(10_000))
-    assert precedence(history.operations, Meter(Budget(seconds=50), lambda: next(ticks))) is None
+    assert build_precedence_graph(history.operations, Meter(Budget(seconds=50), lambda: next(ticks))) is None
 
 
 def many_crashed(count: int, crashed: int) -> History:
@@ -249,7 +249,10 @@ def test_a_stale_aspect_is_shown_by_itself(name: str) -> None:
         assert result.verdict is not Verdict.UNKNOWN
         if result.violation is not None:
             found.append(len(result.violation.window))
-            assert search(result.violation.window, result.violation.judge, Meter(Budget())).answer is Answer.REFUTED
+            assert (
+                search(result.violation.window, result.violation.judge, Meter(Budget())).answer
+                is Answer.NOT_LINEARIZABLE
+            )
     assert found
     assert max(found) <= 25
 

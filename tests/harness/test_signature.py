@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
-from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurements import Ending
@@ -34,7 +34,7 @@ def found(*operations, model="versioned-register"):
     """The signature of a real check of these operations."""
     result = check(History.of_operations(operations), model)
     assert result.violation is not None
-    return signature_of("linearizable", Check(result.verdict, "", "", counterexample(result.violation)))
+    return signature_of("linearizable", Check(result.verdict, "", "", serialize_violation(result.violation)))
 
 
 def read(begin, end, value, version, process=1, key=3):

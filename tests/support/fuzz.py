@@ -28,11 +28,11 @@ from tempfile import TemporaryDirectory
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.history import as_of
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import compiled, interpreted
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
-from splitbrain.checkers.linearizability.register.zones import columns_of, solve
+from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import (
     NAMES,
@@ -86,7 +86,7 @@ def main() -> int:
 def judged(batch: tuple[int, int, int, str], thorough: int = 1) -> tuple[Counter[str], str]:
     """Return how many histories there were and which engines decided them, and the first mistake."""
     start, end, size, folder = batch
-    loops = compiled() or interpreted()
+    loops = load_numba_backend() or get_python_backend()
     count: Counter[str] = Counter()
     path = Path(folder) / f"{start}"
     for seed in range(start, end):
@@ -137,7 +137,7 @@ def decided_wrongly(history: History, model: Model) -> str:
     return ""
 
 
-def judged_wrongly(history: History, model: Model, loops: Loops, count: Counter[str]) -> str:
+def judged_wrongly(history: History, model: Model, loops: Backend, count: Counter[str]) -> str:
     """Return what an engine said that brute force denies, or ""."""
     if model.name == "kv":
         return judged_wrongly_by_key(history, model, count)
@@ -158,7 +158,7 @@ def judged_wrongly(history: History, model: Model, loops: Loops, count: Counter[
         answer = (
             decision.answer if engine == "reference" else KeyDecisions(history, model, engine, Meter(Budget())).answer
         )
-        if operations and (answer is Answer.LINEARIZED) != linearizable:
+        if operations and (answer is Answer.LINEARIZABLE) != linearizable:
             return f"{engine}: the answer is {answer}"
     return wrong_register(operations, linearizable, loops, count) if model is CAS else ""
 
@@ -178,7 +178,7 @@ def judged_wrongly_by_key(history: History, model: Model, count: Counter[str]) -
             if mistake:
                 return f"{engine}: key {part.columns.keys}: {mistake}"
         answer = KeyDecisions(history, model, engine, Meter(Budget())).answer
-        if (answer is Answer.LINEARIZED) != all(linearizable):
+        if (answer is Answer.LINEARIZABLE) != all(linearizable):
             return f"{engine}: the answer is {answer}"
     count["valid"] += all(linearizable)
     return ""
@@ -204,9 +204,9 @@ def checked_wrongly(history: History, model: Model) -> str:
 
 def wrong(decision: Decision, history: History, operations: list[Operation], model: Model, linearizable: bool) -> str:
     """Return the mistake in a decision: its answer, its witness, or a core that holds no contradiction."""
-    if (decision.answer is Answer.LINEARIZED) != linearizable:
+    if (decision.answer is Answer.LINEARIZABLE) != linearizable:
         return f"the {decision.engine} says {decision.answer}"
-    if decision.answer is Answer.LINEARIZED:
+    if decision.answer is Answer.LINEARIZABLE:
         return replay([history.operations[place] for place in decision.order], operations, model) or ""
     core = [history.operations[place] for place in sorted(decision.core)]
     judge = model.with_gaps if model.with_gaps and decision.engine == "versions" else model
@@ -225,14 +225,14 @@ def wrong_rules(operations: list[Operation], model: Model, linearizable: bool, c
     return "the core of the rules is linearizable" if is_linearizable(list(found.core), found.judge(model)) else ""
 
 
-def wrong_register(operations: list[Operation], linearizable: bool, loops: Loops, count: Counter[str]) -> str:
+def wrong_register(operations: list[Operation], linearizable: bool, loops: Backend, count: Counter[str]) -> str:
     """Return the same for the register engine, which is also asked where `auto` would not."""
-    columns = columns_of(operations, 0, loops)
+    columns = build_columns(operations, 0, loops)
     if columns is None:
         return ""
     if isinstance(columns, int):
         return "the register engine refutes a cas that brute force allows" if linearizable else ""
-    answer = solve(columns[0], loops)
+    answer = check_zones(columns[0], loops)
     if not answer.applies:
         return ""
     count["register"] += 1

@@ -13,11 +13,11 @@ from random import Random
 
 from splitbrain.checkers import Budget, History, Model, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import loops_for
+from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.search import engine as search
+from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness import replay
 from splitbrain.checkers.models.queues import QUEUES
 from support.generated_histories import a_queue, simulated, swapped
@@ -39,7 +39,7 @@ def made(seed: int, size: int) -> tuple[History, Model]:
     return History.of_operations(operations), MODELS[name]
 
 
-def compared(history: History, model: Model, loops: Loops) -> str:
+def compared(history: History, model: Model, loops: Backend) -> str:
     """Return the outcome. Raises AssertionError for a mismatch."""
 
     def searched(part: History) -> Answer:
@@ -50,19 +50,19 @@ def compared(history: History, model: Model, loops: Loops) -> str:
         values = [one.value for one in history if one.value is not None]
         return "undecided" if len(values) == len(set(values)) else "repeated values"
     expected = searched(history)
-    assert expected in (found.answer, Answer.EXHAUSTED), f"the search says {expected}"
-    if found.answer is Answer.LINEARIZED:
+    assert expected in (found.answer, Answer.OUT_OF_BUDGET), f"the search says {expected}"
+    if found.answer is Answer.LINEARIZABLE:
         mistake = replay(history.at(found.order), history.operations, PURE[model.name])
         assert mistake is None, mistake
     elif found.core:
-        assert searched(history.part(found.core)) is not Answer.LINEARIZED, "the core is linearizable"
-        assert searched(history.prefix(found.blocked)) is not Answer.LINEARIZED, "the prefix is linearizable"
-    elif expected is Answer.REFUTED:
+        assert searched(history.part(found.core)) is not Answer.LINEARIZABLE, "the core is linearizable"
+        assert searched(history.prefix(found.blocked)) is not Answer.LINEARIZABLE, "the prefix is linearizable"
+    elif expected is Answer.NOT_LINEARIZABLE:
         return "refuted without a core"
-    return "too hard for the search" if expected is Answer.EXHAUSTED else found.answer.value
+    return "too hard for the search" if expected is Answer.OUT_OF_BUDGET else found.answer.value
 
 
-def outcomes(seeds: range, size: int, loops: Loops) -> Counter[tuple[str, str]]:
+def outcomes(seeds: range, size: int, loops: Backend) -> Counter[tuple[str, str]]:
     count: Counter[tuple[str, str]] = Counter()
     for seed in seeds:
         history, model = made(seed, size)
@@ -80,7 +80,7 @@ def main() -> None:
     options.add_argument("--seed", type=int, default=0)
     options.add_argument("--size", type=int, default=40)
     given = options.parse_args()
-    count = outcomes(range(given.seed, given.seed + given.count), given.size, loops_for(0, load=True))
+    count = outcomes(range(given.seed, given.seed + given.count), given.size, select_backend(0, load=True))
     print(f"{given.count} histories from seed {given.seed} on: no mismatch")
     for (name, outcome), times in sorted(count.items()):
         print(f"{times:8} {name}: {outcome}")

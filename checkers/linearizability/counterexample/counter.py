@@ -1,7 +1,8 @@
-"""Short windows of counters. No addition can be deleted from a history, but most can be summed up.
+"""Shorten the counterexample of a counter. No addition can be deleted, but most can be replaced by their sum.
 
-Those that returned before the first total was asked for go into the initial value. All others that are left out may
-have taken place at any time, or never, or in part. That only allows more, so what is refuted then was refuted before.
+Additions that returned before the first read was called become part of the initial value. Any other omitted addition
+may have taken effect at any time, never, or in part. That only allows more histories, so whatever is rejected then was
+rejected before.
 """
 
 from collections.abc import Iterator, Sequence
@@ -10,93 +11,99 @@ from typing import NamedTuple
 from splitbrain.checkers.budget import Meter, paced
 from splitbrain.checkers.history.describe import did
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.counterexample.minimize import FailingWindow
+from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model
 from splitbrain.checkers.models.counter import reports_total
 
-SHORT = 10  # operations of a window that is shown as it is
-TOTALS_TRIED = (1, 2, 4, 8, 16, 32, 64)
-MOST_KEPT, STEPS_A_TEST = 100, 5_000
+MAX_UNSUMMARIZED = 10  # operations
+READ_COUNTS_TRIED = (1, 2, 4, 8, 16, 32, 64)
+MAX_KEPT_ADDITIONS, STEPS_PER_TEST = 100, 5_000
 
 
 class Total(NamedTuple):
-    """A total of `known` and, from additions that are not shown, between `least` and `most` more."""
+    """A total of `known`, plus between `min_extra` and `max_extra` from omitted additions."""
 
     known: int
-    least: int
-    most: int
+    min_extra: int
+    max_extra: int
 
     def __repr__(self) -> str:
-        low, high = self.known + self.least, self.known + self.most
+        low, high = self.known + self.min_extra, self.known + self.max_extra
         return f"between {low} and {high}" if low < high else f"{low}"
 
 
-def summed_up(window: FailingWindow, why: str, initial: int, meter: Meter) -> tuple[FailingWindow, str]:
-    """Return a short window with the same contradiction and its explanation, or those that were given."""
-    operations = list(window.operations)
-    adds = [one for one in operations if one.f == "add"]
-    if len(operations) <= SHORT or any(type(one.value) is not int for one in paced(adds)):
-        return window, why
+def summarize_additions(example: Subhistory, explanation: str, initial: int, meter: Meter) -> tuple[Subhistory, str]:
+    """Return a short counterexample with the same contradiction and its explanation, or the given ones."""
+    operations = list(example.operations)
+    adds = [op for op in operations if op.f == "add"]
+    if len(operations) <= MAX_UNSUMMARIZED or any(type(op.value) is not int for op in paced(adds)):
+        return example, explanation
 
-    def is_refuted(kept: Sequence[Operation]) -> bool:
-        return search(kept, _judge(kept, adds, initial), meter.part(steps=STEPS_A_TEST)).answer is Answer.REFUTED
+    def is_rejected(kept: Sequence[Operation]) -> bool:
+        return (
+            search(kept, _build_bounded_counter(kept, adds, initial), meter.part(steps=STEPS_PER_TEST)).answer
+            is Answer.NOT_LINEARIZABLE
+        )
 
-    totals = sorted(filter(reports_total, operations), key=lambda one: one.return_rank)
-    kept = next(filter(is_refuted, _candidates(totals, adds, meter)), None)
+    totals = sorted(filter(reports_total, operations), key=lambda op: op.return_rank)
+    kept = next(filter(is_rejected, _list_candidates(totals, adds, meter)), None)
     if kept is None:
-        return window, why
+        return example, explanation
     blocked = totals[-1]
-    for one in kept:
-        rest = [other for other in kept if other is not one]
-        if one is not blocked and meter.read_clock() and is_refuted(rest):
+    for op in kept:
+        rest = [other for other in kept if other is not op]
+        if op is not blocked and meter.read_clock() and is_rejected(rest):
             kept = rest
-    before = [one for one in kept if one is not blocked and reports_total(one)]
+    before = [op for op in kept if op is not blocked and reports_total(op)]
     # One addition of each outcome stays, so that signatures see them all.
-    examples = {one.status: one for one in paced(adds) if not reports_total(one)}
-    kept = sorted({*kept, *examples.values()}, key=lambda one: one.call_rank)
-    judge, hidden = _judge(kept, adds, initial), len(adds) - sum(one.f == "add" for one in kept)
-    if not why:
+    examples = {op.status: op for op in paced(adds) if not reports_total(op)}
+    kept = sorted({*kept, *examples.values()}, key=lambda op: op.call_rank)
+    bounded_counter, hidden = _build_bounded_counter(kept, adds, initial), len(adds) - sum(op.f == "add" for op in kept)
+    if not explanation:
         although = f", although {did(before[0])}" if len(before) == 1 else ", which no order of the operations allows"
-        why = (
-            f"{although}; with only the {hidden} additions that are not shown, the total is {judge.initial!r}"
+        explanation = (
+            f"{although}; with only the {hidden} additions that are not shown, the total is {bounded_counter.initial!r}"
             if hidden
             else although
         )
     elif hidden:
-        why += f"; {hidden} of these additions are not shown"
-    return FailingWindow(kept, judge), why
+        explanation += f"; {hidden} of these additions are not shown"
+    return Subhistory(kept, bounded_counter), explanation
 
 
-def _candidates(totals: list[Operation], adds: Sequence[Operation], meter: Meter) -> Iterator[list[Operation]]:
-    """Yield more and more of the last totals, without and with the additions that overlap them."""
-    for count in TOTALS_TRIED:
+def _list_candidates(totals: list[Operation], adds: Sequence[Operation], meter: Meter) -> Iterator[list[Operation]]:
+    """Yield more and more of the last reads, each time without and with the additions that overlap them."""
+    for count in READ_COUNTS_TRIED:
         kept = totals[-count:]
         yield kept
-        start = min(one.call_rank for one in kept)
-        during = [one for one in paced(adds) if one.return_rank > start and one not in kept]
-        for more in ([one for one in during if one.returned], during):
-            if 0 < len(more) <= MOST_KEPT:
+        start = min(op.call_rank for op in kept)
+        during = [op for op in paced(adds) if op.return_rank > start and op not in kept]
+        for more in ([op for op in during if op.returned], during):
+            if 0 < len(more) <= MAX_KEPT_ADDITIONS:
                 yield [*kept, *more]
         if count >= len(totals) or not meter.read_clock():
             return
 
 
-def _judge(kept: Sequence[Operation], adds: Sequence[Operation], initial: int) -> Model:
-    """Return a counter that accounts for the additions that are not kept."""
-    start, shown = min(one.call_rank for one in kept if reports_total(one)), {one.call_rank for one in kept}
-    before = sum(one.value for one in paced(adds) if one.return_rank < start and one.call_rank not in shown)
-    loose = [one.value for one in paced(adds) if one.return_rank > start and one.call_rank not in shown]
-    down, up = sum(min(0, value) for value in loose), sum(max(0, value) for value in loose)
+def _build_bounded_counter(kept: Sequence[Operation], adds: Sequence[Operation], initial: int) -> Model:
+    """Return a counter model that allows for any effect of the additions that are not kept."""
+    start, shown = min(op.call_rank for op in kept if reports_total(op)), {op.call_rank for op in kept}
+    before = sum(op.value for op in paced(adds) if op.return_rank < start and op.call_rank not in shown)
+    omitted = [op.value for op in paced(adds) if op.return_rank > start and op.call_rank not in shown]
+    down, up = sum(min(0, value) for value in omitted), sum(max(0, value) for value in omitted)
 
     def step(total: Total, operation: Operation) -> Total | Illegal:
         known = total.known + (operation.value if operation.f == "add" else 0)
         if not reports_total(operation):
             return total._replace(known=known)
-        if not isinstance(operation.result, int | float) or not total.least <= operation.result - known <= total.most:
+        if (
+            not isinstance(operation.result, int | float)
+            or not total.min_extra <= operation.result - known <= total.max_extra
+        ):
             return ILLEGAL
-        taken = int(operation.result - known)
-        return Total(known, max(down, taken + down), min(up, taken + up))
+        extra = int(operation.result - known)
+        return Total(known, max(down, extra + down), min(up, extra + up))
 
-    return Model("counter", Total(initial + before, down, up), step, commutes=lambda one: not reports_total(one))
+    return Model("counter", Total(initial + before, down, up), step, commutes=lambda op: not reports_total(op))

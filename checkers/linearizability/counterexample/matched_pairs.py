@@ -1,11 +1,12 @@
-"""Cut off the beginning of a history of a lock or a queue, which has no blind write at which to cut.
+"""Shorten the history of a lock or a queue, which has no blind write to cut at, by deleting matched pairs.
 
-An owner's n-th acquisition is undone by its n-th release, and the n-th enqueue of a value by its n-th dequeue. For any
-k, delete the k puts and the k takes of one owner or value that returned first.
+An owner's nth acquire is undone by its nth release, and the nth enqueue of a value by its nth dequeue. For any k,
+delete the k acquires and the k releases (or enqueues and dequeues) of one owner or value that returned first.
 
-Proof that this keeps a linearizable history linearizable: a linearization stays legal without its first k pairs. If an
-operation that stays is among those, an equal one that is deleted comes later, and returned sooner. So the one that
-stays is still open then, and can have that place instead. This fails for a stack, whose n-th pop may undo any push.
+Proof that this preserves linearizability: a linearization stays legal without its first k pairs. If an operation that
+is kept is among those, then an equal one that is deleted comes later in the order, yet returned sooner. So the kept
+operation is still pending at that point, and can take its position. This fails for a stack, whose nth pop may undo any
+push.
 """
 
 from collections import defaultdict
@@ -23,44 +24,47 @@ _GROWTH = 4
 
 
 def has_pairs(model: Model) -> bool:
+    """Return whether matched pairs can be deleted from histories of this model."""
     if model.datatype in ("queue", "priority-queue", "unordered-queue"):
         return starts_empty(model)
     return model.datatype == "mutex" or (model.datatype == "lock" and model.initial is None)
 
 
-def without_early_pairs(history: History, model: Model, refuted: Callable[[History], bool]) -> History:
-    """Return the history with about as few of its latest pairs as leave it refuted."""
-    pairs, unpaired = paired(history, model)
-    count = 1  # the last pair may have the operation that cannot be placed
+def drop_early_pairs(history: History, model: Model, is_rejected: Callable[[History], bool]) -> History:
+    """Return the history with about the fewest of its latest pairs for which it is still rejected."""
+    pairs, unpaired = match_pairs(history, model)
+    count = 1  # the last pair may contain the operation that cannot be linearized
     while count < len(pairs):
-        late = [place for pair in pairs[-count:] for place in pair]
+        late = [index for pair in pairs[-count:] for index in pair]
         part = History(list(history.at(sorted({*unpaired, *late}))), history.source)
-        if refuted(part):
+        if is_rejected(part):
             return part
         count *= _GROWTH
     return history
 
 
-def paired(history: History, model: Model) -> tuple[list[Pair], list[int]]:
-    """Return the places of each put and its take, in the order in which they may be deleted, and all others. O(n).
+def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
+    """Return the indexes of the matched pairs, in the order in which they may be deleted, and all others. O(n).
 
-    A dequeue that found nothing changes nothing, and is a pair by itself.
+    A dequeue that found the queue empty changes nothing, and is a pair by itself.
     """
     returned = [~code for code in paced(history.columns.events) if code < 0]
-    puts, takes = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
+    adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
     pairs, is_mutex = list[Pair](), model.datatype == "mutex"
-    for place, one in zip(returned, outlined(history.at(returned)), strict=True):
-        name = None if is_mutex else one.result if one.f == "dequeue" else one.value
-        if one.status != "ok":
+    for index, op in zip(returned, outlined(history.at(returned)), strict=True):
+        name = None if is_mutex else op.result if op.f == "dequeue" else op.value
+        if op.status != "ok":
             continue
-        if name is None and one.f == "dequeue":
-            pairs.append((place, place))
+        if name is None and op.f == "dequeue":
+            pairs.append((index, index))
             continue
-        alike, others = (puts[name], takes[name]) if one.f in ("acquire", "enqueue") else (takes[name], puts[name])
-        if len(alike) < len(others):
-            pairs.append((others[len(alike)], place))
-        alike.append(place)
+        same_role, others = (
+            (adds[name], removals[name]) if op.f in ("acquire", "enqueue") else (removals[name], adds[name])
+        )
+        if len(same_role) < len(others):
+            pairs.append((others[len(same_role)], index))
+        same_role.append(index)
     unpaired = sorted(set(range(len(history))).difference(chain.from_iterable(pairs)))
-    if any(one.f == "enqueue" and one.value is None for one in outlined(history.at(unpaired))):
-        return [], [*range(len(history))]  # a dequeue of null may have taken something
+    if any(op.f == "enqueue" and op.value is None for op in outlined(history.at(unpaired))):
+        return [], [*range(len(history))]  # a dequeue of null may have removed an element
     return pairs, unpaired

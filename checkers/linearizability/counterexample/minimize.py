@@ -1,10 +1,14 @@
-"""Make a refuted history small: find a window that is refuted by itself.
+"""Minimize a history that is not linearizable, by delta debugging.
 
-Only what a linearizable history can do without is deleted, so that no operation is blamed for the absence of another:
-single reads, all operations on a connected group of values, everything before a blind write
-(`checkers.linearizability.cuts`), the first pairs of a lock or queue
-(`checkers.linearizability.counterexample.matched_pairs`) or, under the `with_gaps` model, anything. The deletions are
-repeated until none of them leaves a refuted history.
+Only deletions that preserve linearizability are allowed, so that no operation is blamed for the absence of another:
+
+- single reads;
+- all operations on a connected group of values;
+- everything before a blind write (see `cuts`);
+- the first matched pairs of a lock or queue (see `matched_pairs`);
+- anything at all, if the history is checked against the model's `with_gaps` variant.
+
+The deletions are repeated until none of them leaves a history that is still rejected.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,179 +20,188 @@ from msgspec import UNSET
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.counterexample.matched_pairs import has_pairs, without_early_pairs
-from splitbrain.checkers.linearizability.cuts import beginning_at, latest_start, starts
+from splitbrain.checkers.linearizability.counterexample.matched_pairs import drop_early_pairs, has_pairs
+from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.models import Model, State, cas_argument
 
-Places = Sequence[int]
-Touched = Callable[[Operation], tuple[State, ...] | None]
-FEW = 64  # operations up to which every cut is tried at once
+Indexes = Sequence[int]
+ValuesOf = Callable[[Operation], tuple[State, ...] | None]
+MAX_EXHAUSTIVE_CUTS = 64  # operations up to which every cut is tried from the start
 
 
-class Refuter(msgspec.Struct, frozen=True):
-    """Returns whether a history is refuted. One that exhausts its share of the effort counts as not refuted."""
+class Oracle(msgspec.Struct, frozen=True):
+    """The test function of the minimization: runs the engines on candidates, within a shared budget."""
 
     model: Model
-    effort: Meter
-    enough: int
-    doubts: list[int] = []
-    """The sizes of the histories that exhausted their share."""
+    meter: Meter
+    steps_per_test: int
+    undecided_sizes: list[int] = []
+    """The sizes of the candidates that exceeded `steps_per_test`."""
 
-    def __call__(self, part: History) -> bool:
-        return self.decided(part).answer is Answer.REFUTED
+    def rejects(self, candidate: History) -> bool:
+        """Return whether the candidate is not linearizable. False if that could not be decided."""
+        return self.decide(candidate).answer is Answer.NOT_LINEARIZABLE
 
-    def decided(self, part: History, engine: str = "auto") -> Decision:
-        """Return the decision of an engine within a share of the effort."""
-        if not self.effort.read_clock():
-            return Decision(Answer.EXHAUSTED, engine)
-        patience = self.effort.part(steps=self.enough)
-        found = decide(part, self.model, engine, patience)
-        self.effort.spend(patience.steps)
-        if found.answer is Answer.EXHAUSTED:
-            self.doubts.append(len(part))
-        return found
+    def decide(self, candidate: History, engine: str = "auto") -> Decision:
+        """Return an engine's decision on the candidate, within `steps_per_test`."""
+        if not self.meter.read_clock():
+            return Decision(Answer.OUT_OF_BUDGET, engine)
+        test_meter = self.meter.part(steps=self.steps_per_test)
+        decision = decide(candidate, self.model, engine, test_meter)
+        self.meter.spend(test_meter.steps)
+        if decision.answer is Answer.OUT_OF_BUDGET:
+            self.undecided_sizes.append(len(candidate))
+        return decision
 
     @property
-    def spent(self) -> bool:
-        return self.effort.exhausted is not None
+    def is_out_of_budget(self) -> bool:
+        return self.meter.exhausted is not None
 
-    def under(self, model: Model) -> "Refuter":
-        """Return a refuter for another model with the same effort."""
-        return Refuter(model, self.effort, self.enough, self.doubts)
+    def with_model(self, model: Model) -> "Oracle":
+        """Return an oracle for another model that shares this one's budget."""
+        return Oracle(model, self.meter, self.steps_per_test, self.undecided_sizes)
 
 
-class FailingWindow(NamedTuple):
-    """Operations that are refuted by themselves, and the model that refutes them.
+class Subhistory(NamedTuple):
+    """Operations that are not linearizable by themselves, and the model that rejects them.
 
-    If `shortest`, no allowed deletion leaves a refuted history. `begins` is the blind write at which the window was
-    cut: without it, a read would seem to be wrong for another reason.
+    If `is_minimal`, no allowed deletion leaves a rejected history. `first_write` is the blind write at which the
+    history was cut: without it, a read would seem to be wrong for another reason.
     """
 
     operations: Sequence[Operation]
-    judge: Model
-    shortest: bool = False
-    begins: Operation | None = None
+    model: Model
+    is_minimal: bool = False
+    first_write: Operation | None = None
+
+    @property
+    def blocked(self) -> Operation:
+        """The operation that cannot be linearized: the last to return, since the history before it is linearizable."""
+        return max((op for op in self.operations if op.returned), key=lambda op: op.return_rank)
 
 
-def reduced(part: History, blocked: Operation, refuted: Refuter, begins: Operation | None = None) -> FailingWindow:
-    """Return as few of the operations as allowed deletions leave refuted, within the effort."""
-    if len(part) > FEW and has_pairs(refuted.model):
-        part = without_early_pairs(part, refuted.model, refuted)
-    thorough = False
+def minimize(part: History, blocked: Operation, oracle: Oracle, first_write: Operation | None = None) -> Subhistory:
+    """Return the smallest rejected subhistory that the allowed deletions reach within the oracle's budget."""
+    if len(part) > MAX_EXHAUSTIVE_CUTS and has_pairs(oracle.model):
+        part = drop_early_pairs(part, oracle.model, oracle.rejects)
+    try_every_cut = False
     while True:
-        size, doubts = len(part), len(refuted.doubts)
-        part, begins = _cut_short(part, begins, blocked, refuted, thorough)
-        part = _without_values(part, begins, refuted)
-        if refuted.spent:
-            return FailingWindow(part.operations, refuted.model, False, begins)
+        size, undecided = len(part), len(oracle.undecided_sizes)
+        part, first_write = _cut_at_latest_write(part, first_write, blocked, oracle, try_every_cut)
+        part = _delete_values_and_reads(part, first_write, oracle)
+        if oracle.is_out_of_budget:
+            return Subhistory(part.operations, oracle.model, False, first_write)
         if len(part) == size:
-            if thorough or len(part) <= FEW:
-                return FailingWindow(part.operations, refuted.model, len(refuted.doubts) == doubts, begins)
-            thorough = True
+            if try_every_cut or len(part) <= MAX_EXHAUSTIVE_CUTS:
+                return Subhistory(part.operations, oracle.model, len(oracle.undecided_sizes) == undecided, first_write)
+            try_every_cut = True
 
 
-def reduced_freely(part: History, refuted: Refuter) -> FailingWindow:
-    """Return the same under a model that allows any deletion."""
-    doubts = len(refuted.doubts)
-    found = minimise(part, [[place] for place in range(len(part))], refuted)
-    return FailingWindow(found.operations, refuted.model, not refuted.spent and len(refuted.doubts) == doubts)
+def minimize_freely(part: History, oracle: Oracle) -> Subhistory:
+    """Return a smallest rejected subhistory, for a model under which any operation may be deleted."""
+    undecided = len(oracle.undecided_sizes)
+    smallest = delta_debug(part, [[index] for index in range(len(part))], oracle)
+    is_minimal = not oracle.is_out_of_budget and len(oracle.undecided_sizes) == undecided
+    return Subhistory(smallest.operations, oracle.model, is_minimal)
 
 
-def _cut_short(
-    part: History, begins: Operation | None, blocked: Operation, refuted: Refuter, thorough: bool
+def _cut_at_latest_write(
+    part: History, first_write: Operation | None, blocked: Operation, oracle: Oracle, try_every_cut: bool
 ) -> tuple[History, Operation | None]:
-    """Return the history from the latest blind write at which it can be cut and is still refuted, and that write."""
-    if not refuted.model.overwrites:
-        return part, begins
-    if len(part) > FEW and not thorough:
-        found, first = latest_start(part, blocked, refuted.model, refuted)
-        return (part, begins) if first is None or len(found) == len(part) else (found, first)
-    for place in reversed(starts(part, blocked, refuted.model)):
-        if refuted.spent:
+    """Return the history from the latest blind write after which it is still rejected, and that write."""
+    if not oracle.model.overwrites:
+        return part, first_write
+    if len(part) > MAX_EXHAUSTIVE_CUTS and not try_every_cut:
+        suffix, write = find_latest_failing_cut(part, blocked, oracle.model, oracle.rejects)
+        return (part, first_write) if write is None or len(suffix) == len(part) else (suffix, write)
+    for index in reversed(find_cut_points(part, blocked, oracle.model)):
+        if oracle.is_out_of_budget:
             break
-        found = beginning_at(part, place, refuted.model)
-        if len(found) < len(part) and refuted(found):
-            return found, part.operations[place]
-    return part, begins
+        suffix = cut_at(part, index, oracle.model)
+        if len(suffix) < len(part) and oracle.rejects(suffix):
+            return suffix, part.operations[index]
+    return part, first_write
 
 
-def _without_values(part: History, begins: Operation | None, refuted: Refuter) -> History:
+def _delete_values_and_reads(part: History, first_write: Operation | None, oracle: Oracle) -> History:
     """Delete as many values as possible, except that of the first write, and then as many reads as possible."""
-    model = refuted.model
+    model = oracle.model
     if model.single_value:
-        telling = [place for place, one in enumerate(part) if one.status != "fail" or one.actual is not UNSET]
-        without_blind = part.part(telling)
-        if len(telling) == len(part) or refuted(without_blind):  # a cas that only failed connects all values
-            part = _by_values(without_blind, _touched, begins, refuted)
+        # A failed cas that does not report the actual value depends on all values, so it has to go first.
+        informative = [index for index, op in enumerate(part) if op.status != "fail" or op.actual is not UNSET]
+        candidate = part.part(informative)
+        if len(informative) == len(part) or oracle.rejects(candidate):
+            part = _delete_value_groups(candidate, _register_values, first_write, oracle)
     elif model.values_of is not None:
-        part = _by_values(part, model.values_of, begins, refuted)
-    observers = [place for place, one in enumerate(part) if model.is_read_only(one)]
-    updates = sorted(set(range(len(part))) - set(observers))
-    return minimise(part, [[place] for place in observers], refuted, updates)
+        part = _delete_value_groups(part, model.values_of, first_write, oracle)
+    reads = [index for index, op in enumerate(part) if model.is_read_only(op)]
+    updates = sorted(set(range(len(part))) - set(reads))
+    return delta_debug(part, [[index] for index in reads], oracle, updates)
 
 
-def _by_values(history: History, touched: Touched, begins: Operation | None, refuted: Refuter) -> History:
-    """Delete as many groups of values as possible."""
-    groups = by_value(history, touched)
-    kept = [place for place, one in enumerate(history) if touched(one) is None]
-    if begins is not None:
-        rank = begins.call_rank
-        its = [group for group in groups if any(history.operations[place].call_rank == rank for place in group)]
-        groups = [group for group in groups if group not in its]
-        kept = sorted([*kept, *(place for group in its for place in group)])
-    return minimise(history, groups, refuted, kept)
+def _delete_value_groups(
+    history: History, values_of: ValuesOf, first_write: Operation | None, oracle: Oracle
+) -> History:
+    """Delete as many connected groups of values as possible, with all their operations."""
+    groups = group_by_value(history, values_of)
+    kept = [index for index, op in enumerate(history) if values_of(op) is None]
+    if first_write is not None:
+        rank = first_write.call_rank
+        pinned = [group for group in groups if any(history.operations[index].call_rank == rank for index in group)]
+        groups = [group for group in groups if group not in pinned]
+        kept = sorted([*kept, *(index for group in pinned for index in group)])
+    return delta_debug(history, groups, oracle, kept)
 
 
-def by_value(history: History, touched: Touched) -> list[Places]:
-    """Return the places of operations grouped by value. An operation on several values connects them."""
+def group_by_value(history: History, values_of: ValuesOf) -> list[Indexes]:
+    """Return the indexes of the operations, grouped by value. An operation on several values joins their groups."""
     group_of: dict[State, list[State]] = {}
-    for operation in history:
+    for op in history:
         merged: list[State] = []
-        for value in touched(operation) or ():
-            known = group_of.get(value, [value])
-            merged.extend(one for one in known if one not in merged)
+        for value in values_of(op) or ():
+            merged.extend(member for member in group_of.get(value, [value]) if member not in merged)
         for value in merged:
             group_of[value] = merged
     groups: dict[int, list[int]] = {}
-    alone: list[Places] = []
-    for place, operation in enumerate(history):
-        values = touched(operation)
+    singletons: list[Indexes] = []
+    for index, op in enumerate(history):
+        values = values_of(op)
         if values:
-            groups.setdefault(id(group_of[values[0]]), []).append(place)
+            groups.setdefault(id(group_of[values[0]]), []).append(index)
         elif values is not None:
-            alone.append([place])
-    return [*groups.values(), *alone]
+            singletons.append([index])
+    return [*groups.values(), *singletons]
 
 
-def _touched(operation: Operation) -> tuple[State, ...]:
+def _register_values(op: Operation) -> tuple[State, ...]:
     """Return the values that a register operation read, wrote or replaced."""
-    if operation.f == "read":
-        return (operation.result,)
-    if operation.status == "fail":
-        return (operation.actual,)
-    return cas_argument(operation) if operation.f == "cas" else (operation.value,)
+    if op.f == "read":
+        return (op.result,)
+    if op.status == "fail":
+        return (op.actual,)
+    return cas_argument(op) if op.f == "cas" else (op.value,)
 
 
-def minimise(history: History, groups: Sequence[Places], refuted: Refuter, kept: Places = ()) -> History:
-    """Return the operations to keep and those of as few groups as possible, such that they are still refuted.
+def delta_debug(history: History, groups: Sequence[Indexes], oracle: Oracle, kept: Indexes = ()) -> History:
+    """Return the `kept` operations plus those of as few groups as possible, such that the result is still rejected.
 
-    Deletes halves, quarters and so on, then single groups until none can be deleted. About k log n tests. If the effort
-    is spent early, the result is refuted all the same.
+    Deletes halves, quarters and so on, then single groups until none can be deleted. That takes about k log n tests
+    to keep k of n groups. If the budget runs out, the result is larger but still rejected.
     """
     groups = list(groups)
     smallest = history
     size = 2 * len(groups)
-    while size > 1 and not refuted.spent:
+    while size > 1 and not oracle.is_out_of_budget:
         size = (size + 1) // 2
-        start, before = len(groups), len(groups)
-        while start > 0 and refuted.effort.read_clock():
+        start, count_before = len(groups), len(groups)
+        while start > 0 and oracle.meter.read_clock():
             start = max(0, start - size)
             rest = groups[:start] + groups[start + size :]
-            part = history.part(sorted(place for group in (*rest, kept) for place in group))
-            if refuted(part):
-                groups, smallest = rest, part
-        if size == 1 and len(groups) < before and groups:
-            size = 2  # once more
+            candidate = history.part(sorted(index for group in (*rest, kept) for index in group))
+            if oracle.rejects(candidate):
+                groups, smallest = rest, candidate
+        if size == 1 and len(groups) < count_before and groups:
+            size = 2  # one deletion may have enabled another, so try single groups again
     return smallest

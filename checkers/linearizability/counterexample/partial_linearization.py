@@ -1,6 +1,6 @@
-"""How far a contradictory part of a history can be explained: a longest order of some of it that breaks no rule.
+"""Find a longest partial linearization of a counterexample, as Porcupine does for its visualization.
 
-Porcupine calls this a partial linearization. It shows a reader where the explanations end.
+It shows a reader how far the history can be explained.
 """
 
 from collections.abc import Sequence
@@ -9,44 +9,48 @@ from typing import NamedTuple
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Model, State
 
-MOST_STEPS = 20_000
+MAX_STEPS = 20_000
 
 
-class Placed(NamedTuple):
-    """An operation in its place, and the state that it left."""
+class LinearizedOperation(NamedTuple):
+    """An operation of a partial linearization, and the state after it."""
 
     operation: Operation
     state: State
 
 
 class _Branch(NamedTuple):
-    left: frozenset[int]
+    remaining: frozenset[int]
     state: State
-    order: tuple[Placed, ...]
+    order: tuple[LinearizedOperation, ...]
 
 
-def furthest(operations: Sequence[Operation], model: Model, most_steps: int = MOST_STEPS) -> tuple[Placed, ...]:
+def find_longest_partial_linearization(
+    operations: Sequence[Operation], model: Model, max_steps: int = MAX_STEPS
+) -> tuple[LinearizedOperation, ...]:
     """Return a longest legal order of some of the operations that respects real time, with the state after each.
 
-    Exact for windows as violations have them; of very many operations it is the longest found in `most_steps` steps.
+    This is exact for counterexamples of the usual size. Otherwise it is the longest order found in `max_steps` steps.
     """
-    ones = [one for one in operations if model.is_relevant(one)]
-    best: tuple[Placed, ...] = ()
-    stack, seen = [_Branch(frozenset(range(len(ones))), model.initial, ())], set()
+    relevant = [op for op in operations if model.is_relevant(op)]
+    best: tuple[LinearizedOperation, ...] = ()
+    stack, seen = [_Branch(frozenset(range(len(relevant))), model.initial, ())], set()
     steps = 0
-    while stack and len(best) < len(ones) and steps < most_steps:
+    while stack and len(best) < len(relevant) and steps < max_steps:
         branch = stack.pop()
-        if (branch.left, branch.state) in seen:
+        if (branch.remaining, branch.state) in seen:
             continue
-        seen.add((branch.left, branch.state))
+        seen.add((branch.remaining, branch.state))
         best = max(best, branch.order, key=len)
-        earliest_return = min((ones[place].return_rank for place in branch.left), default=0)
-        for place in sorted(branch.left, key=lambda place: -ones[place].call_rank):
-            one = ones[place]
-            if one.call_rank > earliest_return:
+        earliest_return = min((relevant[index].return_rank for index in branch.remaining), default=0)
+        for index in sorted(branch.remaining, key=lambda index: -relevant[index].call_rank):
+            op = relevant[index]
+            if op.call_rank > earliest_return:
                 continue
             steps += 1
-            state = model.step(branch.state, one)
+            state = model.step(branch.state, op)
             if state is not ILLEGAL:
-                stack.append(_Branch(branch.left - {place}, state, (*branch.order, Placed(one, state))))
+                stack.append(
+                    _Branch(branch.remaining - {index}, state, (*branch.order, LinearizedOperation(op, state)))
+                )
     return best

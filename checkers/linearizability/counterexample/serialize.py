@@ -5,84 +5,88 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import UNSET
 
+from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
 from splitbrain.checkers.history.display import UPDATES, has_result, shown
 from splitbrain.checkers.history.display_times import Times
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import plain
-from splitbrain.checkers.linearizability.counterexample.partial_linearization import furthest
-from splitbrain.checkers.linearizability.counterexample.value_graph import cycle, value_graph, with_writers
-from splitbrain.checkers.linearizability.counterexample.violated_rule import broken_rule
+from splitbrain.checkers.linearizability.counterexample.partial_linearization import find_longest_partial_linearization
+from splitbrain.checkers.linearizability.counterexample.value_graph import (
+    add_writers,
+    build_value_graph,
+    find_shortest_cycle,
+)
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Counterexample, Precedence, Step, Violation, WindowOperation
 
-MOST_STATES = 100
-MOST_BYTES = 4_000  # of one value as JSON
+MAX_STATES = 100
+MAX_VALUE_BYTES = 4_000  # as JSON
 
 
-def counterexample(violation: Violation) -> Counterexample:
-    """Return the violation as data."""
+def serialize_violation(violation: Violation) -> Counterexample:
+    """Return the violation as the data that is stored in results and drawn in reports."""
     rows, times = violation.rows, Times(violation.window, violation.span)
     left_out = len(violation.window) - len(rows)
-    rule, shape = broken_rule(violation)
+    rule, shape = find_violated_rule(violation)
     return Counterexample(
         rule=rule,
         shape=shape,
         sentence=violation.sentence,
         model=violation.judge.name,
         key=violation.key,
-        blocked=window_operation(violation.blocked, times),
-        window=[window_operation(one, times) for one in rows],
+        blocked=serialize_operation(violation.blocked, times),
+        window=[serialize_operation(op, times) for op in rows],
         left_out=left_out,
         shortest=violation.shortest,
         operations=len(violation.prefix),
-        states=list(map(shown, violation.states[:MOST_STATES])),
+        states=list(map(shown, violation.states[:MAX_STATES])),
         state_count=len(violation.states),
-        order=[] if left_out else _order(violation, rows),
-        cycle=_cycle(violation),
+        order=[] if left_out else _serialize_partial_order(violation, rows),
+        cycle=_serialize_cycle(violation),
     )
 
 
-def window_operation(operation: Operation, times: Times) -> WindowOperation:
-    one = operation
-    values = {"actual": one.actual}
-    if one.value is not None or one.f in UPDATES:
-        values["value"] = one.value
-    if one.status == "ok" and has_result(one):
-        values["result"] = one.result
-    found = {name: plain(value) for name, value in values.items() if value is not UNSET}
-    cut = tuple(name for name, value in found.items() if len(msgspec.json.encode(value)) > MOST_BYTES)
+def serialize_operation(op: Operation, times: Times) -> WindowOperation:
+    """Return an operation as plain data. Values above MAX_VALUE_BYTES are replaced by abbreviated strings."""
+    values = {"actual": op.actual}
+    if op.value is not None or op.f in UPDATES:
+        values["value"] = op.value
+    if op.status == "ok" and has_result(op):
+        values["result"] = op.result
+    plain_values = {name: plain(value) for name, value in values.items() if value is not UNSET}
+    cut = tuple(name for name, value in plain_values.items() if len(msgspec.json.encode(value)) > MAX_VALUE_BYTES)
     return WindowOperation(
-        text=str(one),
-        when=times.when(one),
-        process=one.process,
-        f=str(one.f),
-        key=one.key,
-        status=one.status,
-        error=one.error,
-        version=one.version,
-        **{name: shown(values[name]) if name in cut else value for name, value in found.items()},
+        text=str(op),
+        when=times.when(op),
+        process=op.process,
+        f=str(op.f),
+        key=op.key,
+        status=op.status,
+        error=op.error,
+        version=op.version,
+        **{name: shown(values[name]) if name in cut else value for name, value in plain_values.items()},
         cut=cut,
-        call_time=one.call_time,
-        return_time=one.return_time,
-        line=one.line,
-        return_line=one.return_line,
-        call_rank=one.call_rank,
-        return_rank=one.return_rank if one.returned else None,
+        call_time=op.call_time,
+        return_time=op.return_time,
+        line=op.line,
+        return_line=op.return_line,
+        call_rank=op.call_rank,
+        return_rank=op.return_rank if op.returned else None,
     )
 
 
-def _order(violation: Violation, rows: Sequence[Operation]) -> list[Step]:
-    """Return a longest legal order of some of the operations; [] if the model fails in states that it never met."""
-    place = {one.call_rank: number for number, one in enumerate(rows)}
+def _serialize_partial_order(violation: Violation, rows: Sequence[Operation]) -> list[Step]:
+    """Return a longest partial linearization; [] if the model fails in a state that the check never reached."""
+    row_of = {op.call_rank: number for number, op in enumerate(rows)}
     try:
-        found = furthest(violation.window, violation.judge)
+        steps = find_longest_partial_linearization(violation.window, violation.judge)
     except ModelError:
         return []
-    return [Step(place[one.operation.call_rank], shown(one.state)) for one in found]
+    return [Step(row_of[step.operation.call_rank], shown(step.state)) for step in steps]
 
 
-def _cycle(violation: Violation) -> list[Precedence]:
+def _serialize_cycle(violation: Violation) -> list[Precedence]:
     """Return the cycle of values that would each have to precede the next, for registers of unique values."""
-    graph = value_graph(with_writers(violation.window, violation.prefix, violation.judge), violation.judge)
-    edges = cycle(graph) if graph is not None else ()
+    graph = build_value_graph(add_writers(violation.window, violation.prefix, violation.judge), violation.judge)
+    edges = find_shortest_cycle(graph) if graph is not None else ()
     return [Precedence(edge.before, edge.after, str(edge)) for edge in edges]

@@ -1,15 +1,14 @@
-"""Which value must come before which, as a graph: why a register of unique values cannot have held them in any order.
+"""Explain a register of unique values by a graph of which value must precede which. A cycle is a contradiction.
 
 A register holds a value for one period of time, and a cas ties the periods of its two values together. There is an edge
 
 - from the value that a cas replaced to the value that it wrote;
-- from one chain of tied values to another, from the last value to the first, if an operation on the one returned
-  before an operation on the other was called;
-- against the direction of a chain, if an operation on a later value returned before one on an earlier value was
-  called;
-- in both directions between two values whose cas replaced the same one.
+- from the last value of one chain of tied values to the first value of another, if an operation on the first chain
+  returned before an operation on the second was called;
+- against the direction of a chain, if an operation on a later value returned before one on an earlier value was called;
+- in both directions between two values whose cas replaced the same value.
 
-Every edge names the operations that force it. A cycle is a contradiction.
+Every edge names the operations that force it.
 """
 
 from collections.abc import Sequence
@@ -27,8 +26,8 @@ from splitbrain.checkers.models.registers import holds_one_value, updates, value
 if TYPE_CHECKING:
     import networkx as nx
 
-MOST_VALUES = 200
-Force = tuple[Operation | None, Operation]
+MAX_VALUES = 200
+OperationPair = tuple[Operation | None, Operation]
 _return_rank, _call_rank = attrgetter("return_rank"), attrgetter("call_rank")
 
 
@@ -55,94 +54,111 @@ class Edge(NamedTuple):
         return f"[{self.first}] and [{self.second}] replaced the same value"
 
 
-def value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGraph[str] | None":
-    """Return a graph of values, as text, with their `operations` and whether they were `written`. O(values^2).
+def build_value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGraph[str] | None":
+    """Return a graph of formatted values, each with its `operations` and whether it was `written`. O(values^2).
 
-    Returns None for other models than registers of single values, and if a value has two possible writers. Edges have
+    Returns None unless the model is a register of single values in which no value has two possible writers. Edges have
     `first` and `second`, as in `Edge`.
     """
     import networkx as nx
 
     known = [
-        one for one in operations if holds_one_value(model) and model.is_relevant(one) and value_after(one) is not UNSET
+        op for op in operations if holds_one_value(model) and model.is_relevant(op) and value_after(op) is not UNSET
     ]
-    touching: dict[str, list[Operation]] = {shown(model.initial): []}
-    for one in known:
-        touching.setdefault(_after(one), []).append(one)
-        if _is_cas(one):
-            touching.setdefault(_before(one), [])
-    writers = {value: sum(map(updates, found)) + (value == shown(model.initial)) for value, found in touching.items()}
-    if not known or max(writers.values()) > 1 or len(touching) > MOST_VALUES:
+    operations_on: dict[str, list[Operation]] = {shown(model.initial): []}
+    for op in known:
+        operations_on.setdefault(_format_new_value(op), []).append(op)
+        if _is_cas(op):
+            operations_on.setdefault(_format_old_value(op), [])
+    writers = {
+        value: sum(map(updates, value_operations)) + (value == shown(model.initial))
+        for value, value_operations in operations_on.items()
+    }
+    if not known or max(writers.values()) > 1 or len(operations_on) > MAX_VALUES:
         return None
     graph: nx.DiGraph[str] = nx.DiGraph()
-    for value, found in touching.items():
-        graph.add_node(value, operations=tuple(found), written=writers[value] > 0)
-    cas = [one for one in known if _is_cas(one)]
-    for one in cas:
-        _force(graph, _before(one), _after(one), (one, one))
-    chains = _chains(graph)
+    for value, value_operations in operations_on.items():
+        graph.add_node(value, operations=tuple(value_operations), written=writers[value] > 0)
+    cas = [op for op in known if _is_cas(op)]
+    for op in cas:
+        _add_edge(graph, _format_old_value(op), _format_new_value(op), (op, op))
+    chains = _find_chains(graph)
     for chain in chains:
         for early, late in combinations(chain, 2):
-            _force(graph, late, early, _order(touching[late], touching[early]))
-    for mine, theirs in permutations(chains, 2):
-        first = None if mine[0] == shown(model.initial) else [one for value in mine for one in touching[value]]
-        _force(graph, mine[-1], theirs[0], _order(first, [one for value in theirs for one in touching[value]]))
-    for one, other in permutations(cas, 2):
-        if _before(one) == _before(other):
-            _force(graph, _after(one), _after(other), (one, other))
+            _add_edge(graph, late, early, _find_real_time_pair(operations_on[late], operations_on[early]))
+    for chain_before, chain_after in permutations(chains, 2):
+        first = (
+            None
+            if chain_before[0] == shown(model.initial)
+            else [op for value in chain_before for op in operations_on[value]]
+        )
+        _add_edge(
+            graph,
+            chain_before[-1],
+            chain_after[0],
+            _find_real_time_pair(first, [op for value in chain_after for op in operations_on[value]]),
+        )
+    for op, other in permutations(cas, 2):
+        if _format_old_value(op) == _format_old_value(other):
+            _add_edge(graph, _format_new_value(op), _format_new_value(other), (op, other))
     return graph
 
 
-def with_writers(window: Sequence[Operation], prefix: Sequence[Operation], model: Model) -> list[Operation]:
-    """Return a window with the operations that wrote its values, from its prefix, in order of calls.
+def add_writers(example: Sequence[Operation], prefix: Sequence[Operation], model: Model) -> list[Operation]:
+    """Return a counterexample plus the operations of `prefix` that wrote its values, in call order.
 
-    A window does without the writer of a value if the contradiction is clear without it. The graph needs it.
+    A counterexample omits the writer of a value if the contradiction is clear without it, but the graph needs it.
     """
     if not holds_one_value(model):
-        return [*window]
-    found = {one.call_rank: one for one in window}
-    waiting = [*window]
+        return [*example]
+    selected = {op.call_rank: op for op in example}
+    waiting = [*example]
     while waiting:
-        one = waiting.pop()
-        values = {value for value in (_before(one) if _is_cas(one) else None, _after(one)) if value is not None}
+        op = waiting.pop()
+        values = {
+            value
+            for value in (_format_old_value(op) if _is_cas(op) else None, _format_new_value(op))
+            if value is not None
+        }
         for other in prefix:
-            if updates(other) and other.call_rank not in found and _after(other) in values:
-                found[other.call_rank] = other
+            if updates(other) and other.call_rank not in selected and _format_new_value(other) in values:
+                selected[other.call_rank] = other
                 waiting.append(other)
-    return [found[rank] for rank in sorted(found)]
+    return [selected[rank] for rank in sorted(selected)]
 
 
-def cycle(graph: "nx.DiGraph[str]") -> list[Edge]:
+def find_shortest_cycle(graph: "nx.DiGraph[str]") -> list[Edge]:
     """Return a shortest cycle of the graph, edge by edge, or [] if it has none."""
     import networkx as nx
 
-    found: list[str] = []
+    shortest: list[str] = []
     for before, after in graph.edges:
         if nx.has_path(graph, after, before):
             path: list[str] = nx.shortest_path(graph, after, before)
-            if not found or len(path) < len(found):
-                found = path
-    return [Edge(one, other, **graph.edges[one, other]) for one, other in pairwise([*found, *found[:1]])]
+            if not shortest or len(path) < len(shortest):
+                shortest = path
+    return [Edge(before, after, **graph.edges[before, after]) for before, after in pairwise([*shortest, *shortest[:1]])]
 
 
-def _force(graph: "nx.DiGraph[str]", before: str, after: str, force: Force | None) -> None:
-    """Add an edge, unless nothing forces it or it is there already."""
-    if force is not None and not graph.has_edge(before, after):
-        graph.add_edge(before, after, first=force[0], second=force[1])
+def _add_edge(graph: "nx.DiGraph[str]", before: str, after: str, pair: OperationPair | None) -> None:
+    """Add the edge that a pair of operations forces, unless `pair` is None or the edge exists."""
+    if pair is not None and not graph.has_edge(before, after):
+        graph.add_edge(before, after, first=pair[0], second=pair[1])
 
 
-def _order(mine: Sequence[Operation] | None, theirs: Sequence[Operation]) -> Force | None:
-    """Return two operations, one of `mine` that returned before one of `theirs` was called, or None. `mine` may be None
-    for the initial value.
+def _find_real_time_pair(earlier: Sequence[Operation] | None, later: Sequence[Operation]) -> OperationPair | None:
+    """Return an operation of `earlier` that returned before one of `later` was called, and that one; or None.
+
+    `earlier` is None for the initial value, which precedes everything.
     """
-    if not theirs or mine == []:
+    if not later or earlier == []:
         return None
-    second = max(theirs, key=_call_rank)
-    first = min(mine, key=_return_rank) if mine is not None else None
+    second = max(later, key=_call_rank)
+    first = min(earlier, key=_return_rank) if earlier is not None else None
     return (first, second) if first is None or first.return_rank < second.call_rank else None
 
 
-def _chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
+def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
     """Return the values tied together by cas, in order. A value that two cas replaced ends its chain."""
     followed = {value: next(iter(graph.successors(value))) for value in graph if graph.out_degree(value) == 1}
     chains, left = [], set(graph)
@@ -158,11 +174,11 @@ def _chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
     return chains
 
 
-def _before(cas: Operation) -> str:
+def _format_old_value(cas: Operation) -> str:
     return shown(cas_argument(cas)[0])
 
 
-def _after(operation: Operation) -> str:
+def _format_new_value(operation: Operation) -> str:
     return shown(value_after(operation))
 
 

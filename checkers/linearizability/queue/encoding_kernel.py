@@ -1,35 +1,35 @@
-"""The roles and values of operations on a queue or stack. On integers, interpreted or compiled."""
+"""The inner loops that encode the operations of a queue or stack as roles and values."""
 
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK, TYPE, TYPE_BITS
 from splitbrain.checkers.history.columnar.value_table import NOTHING
-from splitbrain.checkers.linearizability.queue.sweep_kernel import EMPTY, IGNORED, PUT, TAKE
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, EMPTY, IGNORED, REMOVE
 
 
-def read_recording(
-    calls: Integers, ends: Integers, code: Integers, value: Integers, put: int, role: Integers, moved: Integers
+def encode_recording(
+    calls: Integers, ends: Integers, code: Integers, value: Integers, add_code: int, role: Integers, element: Integers
 ) -> None:
-    """Write the role of each recorded operation, and the code of the value that it put or took."""
+    """Write the role of each operation of a columnar history, and the code of the value that it added or removed."""
     for operation in range(len(calls)):
         call, end = calls[operation], ends[operation]
         status = code[end] & TYPE if end >= 0 else INFO
         if status == FAIL:
-            role[operation], moved[operation] = IGNORED, NOTHING
-        elif code[call] >> TYPE_BITS == put:
-            role[operation], moved[operation] = PUT, value[call]
+            role[operation], element[operation] = IGNORED, NOTHING
+        elif code[call] >> TYPE_BITS == add_code:
+            role[operation], element[operation] = ADD, value[call]
         else:
-            role[operation], moved[operation] = TAKE, value[end] if status == OK else NOTHING
+            role[operation], element[operation] = REMOVE, value[end] if status == OK else NOTHING
 
 
 def mark_empty(role: Integers, value: Integers, null: int) -> bool:
-    """Give null the number 0, and mark the takes without a value. Return false if null was put."""
+    """Renumber null to 0, and mark the removals that returned it as EMPTY. Return false if null was added."""
     for operation in range(len(role)):
         if value[operation] < null:
             value[operation] += 1
         elif value[operation] == null:
             value[operation] = 0
-            if role[operation] == PUT:
+            if role[operation] == ADD:
                 return False
-            if role[operation] == TAKE:
+            if role[operation] == REMOVE:
                 role[operation] = EMPTY
     return True

@@ -1,11 +1,11 @@
-"""An engine for queues and stacks whose values were put once: one sweep over the events, and no search.
+"""The engine for queues and stacks of unique values: one sweep over the events, without a search.
 
-`queue.queue_kernel` and `queue.stack_kernel` say why their answers are right. Two things remain undecided here:
+`queue_kernel` and `stack_kernel` prove their answers, and `sweep_kernel` defines the terms. Two cases need care:
 
-- Values that were put more than once are left out. A linearizable history stays so without all operations on a value,
-  so that a contradiction among the others counts, but their order proves nothing.
-- In stacks and priority queues, takes may compete for the unfinished takes that clear their way (`queue.sweep_kernel.afford`).
-  If the sweep fails after such a conflict but succeeds on credit, it is repeated with the less urgent take held back.
+- Values that were added more than once are omitted. A linearizable history stays linearizable without all operations on
+  a value, so a contradiction among the others counts, but an order of the others proves nothing.
+- In stacks and priority queues, removals may compete for the indeterminate removals that unblock them. If the sweep
+  fails after such a conflict but succeeds on credit, it is repeated with the less urgent removal delayed.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -15,186 +15,205 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.describe import did
 from splitbrain.checkers.history.display import listed, shown
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.linearizability.decision import PUT_AND_TAKE, Answer, Decision
+from splitbrain.checkers.jit.backend import Backend, Integers
+from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_kernel as k
-from splitbrain.checkers.linearizability.queue.encoding import Rows, rows_of
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.linearizability.queue.encoding import QueueRows, encode_operations
 from splitbrain.checkers.models import Model
 
-EVENTS_AT_ONCE = 1 << 15
-WORDS_OF_AN_OPERATION = 24
-MOST_SWEEPS = 64
-BISECTED = 20_000  # operations above which the refuted prefix need not be the shortest
+EVENTS_PER_CALL = 1 << 15
+WORDS_PER_OPERATION = 24
+MAX_SWEEPS = 64
+MAX_BISECTED_OPERATIONS = 20_000  # above this, the failing prefix need not be the shortest
 SMALL_CORE = 10
-WHY_AHEAD = {k.FIFO: "had been put first", k.LIFO: "was on top of it", k.PRIORITY: "is smaller and was there"}
+WHY_BLOCKING = {k.FIFO: "had been put first", k.LIFO: "was on top of it", k.PRIORITY: "is smaller and was there"}
 
 
-def decide(history: History, model: Model, meter: Meter, loops: Loops) -> Decision | None:
-    """Return a linearization, a refutation, or None. A refutation almost always has a small core."""
-    size, events = WORDS_OF_AN_OPERATION * loops.word_bytes * len(history), len(history.columns.events)
+def decide(history: History, model: Model, meter: Meter, backend: Backend) -> Decision | None:
+    """Return the decision, or None if the sweep is inconclusive. A negative one almost always has a small core."""
+    size, events = WORDS_PER_OPERATION * backend.word_bytes * len(history), len(history.columns.events)
     try:
         if not meter.spend(len(history), size):
             raise SpentError
-        rows = rows_of(history.operations, model, loops)
+        rows = encode_operations(history.operations, model, backend)
         if rows is None:
             return None
-        found = _Prefix(history, rows, events, meter, loops).decide()
-        if found is None or found.answer is Answer.LINEARIZED or len(history) > BISECTED:
-            return found
-        return _earliest(found, history, lambda end: _Prefix(history, rows, end, meter, loops))
+        decision = _PrefixSweeper(history, rows, events, meter, backend).decide()
+        if decision is None or decision.answer is Answer.LINEARIZABLE or len(history) > MAX_BISECTED_OPERATIONS:
+            return decision
+        return _find_shortest_prefix(decision, history, lambda end: _PrefixSweeper(history, rows, end, meter, backend))
     except SpentError:
-        return Decision(Answer.EXHAUSTED, PUT_AND_TAKE, progress=f"part of a sweep over {events} events")
+        return Decision(Answer.OUT_OF_BUDGET, QUEUE_ENGINE, progress=f"part of a sweep over {events} events")
     finally:
         meter.bytes -= size
 
 
-def _earliest(found: Decision, history: History, prefix: "Callable[[int], _Prefix]") -> Decision:
-    """Return the refutation of the shortest prefix, unless the takes that are open there make its core large."""
+def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callable[[int], _PrefixSweeper]") -> Decision:
+    """Return the decision on the shortest failing prefix, unless removals pending there make its core large."""
     events = history.columns.events
-    low, high, stride = 0, events.index(~found.blocked) + 1 if found.core else len(events), 1
+    low, high, stride = 0, events.index(~decision.blocked) + 1 if decision.core else len(events), 1
     try:
         while low + 1 < high:
             middle, stride = max(high - stride, (low + high) // 2), 8 * stride
-            low, high = (low, middle) if prefix(middle).is_refuted() else (middle, high)
+            low, high = (low, middle) if prefix(middle).is_rejected() else (middle, high)
         first = prefix(high).decide()
     except SpentError:
-        return found
-    return first if first and 0 < len(first.core) <= max(SMALL_CORE, len(found.core)) else found
+        return decision
+    return first if first and 0 < len(first.core) <= max(SMALL_CORE, len(decision.core)) else decision
 
 
-class _Prefix:
+class _PrefixSweeper:
     """Sweeps over the first `end` events. All methods raise SpentError."""
 
-    def __init__(self, history: History, rows: Rows, end: int, meter: Meter, loops: Loops) -> None:
-        self._operations, self._end, self._meter, self._loops = history.operations, end, meter, loops
-        self._rows, self._discipline, new = rows, rows.discipline, self._new
-        self._s = k.Sweep(
-            loops.filled(k.REGISTERS, 0), loops.view(history.columns.events), rows.role, rows.value,
-            call=new(), back=new(), previous=new(), not_before=new(), owed=new(),
-            put=new(k.NONE), take=new(k.NONE), unfinished=new(),
+    def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter, backend: Backend) -> None:
+        self._operations, self._end, self._meter, self._backend = history.operations, end, meter, backend
+        self._rows, self._discipline, new_array = rows, rows.discipline, self._new_array
+        self._arrays = k.Sweep(
+            backend.filled(k.SCALAR_COUNT, 0), backend.view(history.columns.events), rows.role, rows.value,
+            call=new_array(), ret=new_array(), previous=new_array(), not_before=new_array(), owed=new_array(),
+            add=new_array(k.NONE), removal=new_array(k.NONE), indeterminate=new_array(),
         )  # fmt: skip
-        self._now = self._s.now
-        self._now[k.DISCIPLINE] = rows.discipline
-        self._surplus = self._run(k.pair, end, new())  # a take of what was not put that often
+        self._scalars = self._arrays.scalars
+        self._scalars[k.DISCIPLINE] = rows.discipline
+        # a removal of a value that was not added often enough
+        self._surplus = self._run_kernel(k.match_operations, end, new_array())
 
-    def is_refuted(self) -> bool:
+    def is_rejected(self) -> bool:
+        """Return whether the prefix is certainly not linearizable."""
         return self._surplus != k.NONE or self._sweep(on_credit=True) != k.NONE
 
     def decide(self) -> Decision | None:
+        """Sweep until the prefix is decided, delaying one rival removal after each failure. None if undecided."""
         if self._surplus != k.NONE:
-            return self._taken_too_often(self._surplus)
-        now = self._now
-        for attempt in range(MOST_SWEEPS):
+            return self._reject_surplus_removal(self._surplus)
+        scalars = self._scalars
+        for attempt in range(MAX_SWEEPS):
             if self._sweep() == k.NONE:
-                return None if now[k.HAS_REPEATS] else self._linearized()
-            rival, moment = now[k.RIVAL], now[k.RIVAL_AT]
+                return None if scalars[k.HAS_REPEATS] else self._build_witness()
+            rival, event = scalars[k.RIVAL], scalars[k.RIVAL_AT]
             is_certain = rival == k.NONE or self._discipline in (k.FIFO, k.UNORDERED)
-            if attempt == 0 and (is_certain or self.is_refuted()):
-                return self._refuted()
+            if attempt == 0 and (is_certain or self.is_rejected()):
+                return self._reject_stuck_removal()
             if rival == k.NONE:
                 break
-            self._s.not_before[rival] = moment
+            self._arrays.not_before[rival] = event
         return None
 
-    def _new(self, value: int = 0) -> Integers:
-        return self._loops.filled(len(self._operations) + 1, value)
+    def _new_array(self, value: int = 0) -> Integers:
+        return self._backend.filled(len(self._operations) + 1, value)
 
-    def _items(self, items: Integers) -> list[int]:
-        return self._loops.listed(items[1 : items[0] + 1])
+    def _read_list(self, items: Integers) -> list[int]:
+        """Return the elements of a kernel's list, whose element 0 is its length."""
+        return self._backend.to_list(items[1 : items[0] + 1])
 
-    def _run(self, loop: Callable[..., int], end: int, *more: object) -> int:
-        """Run a loop over the events up to `end`, and return the take that got stuck, or NONE."""
-        self._now[k.STUCK], moment = k.NONE, 0
-        while moment < end and self._now[k.STUCK] == k.NONE:
+    def _run_kernel(self, kernel: Callable[..., int], end: int, *more: object) -> int:
+        """Run a kernel over the events up to `end`, and return the removal that got stuck, or NONE."""
+        self._scalars[k.STUCK], event = k.NONE, 0
+        while event < end and self._scalars[k.STUCK] == k.NONE:
             if not self._meter.read_clock():
                 raise SpentError
-            moment = self._loops.lean(loop)(self._s, *more, moment, min(end, moment + EVENTS_AT_ONCE))
-        return int(self._now[k.STUCK])
+            event = self._backend.compile_inline(kernel)(self._arrays, *more, event, min(end, event + EVENTS_PER_CALL))
+        return int(self._scalars[k.STUCK])
 
     def _sweep(self, *, on_credit: bool = False, leftovers: bool = True) -> int:
-        now, count, new = self._now, len(self._operations), self._new
-        self._s = self._s._replace(previous=new(k.NONE), owed=new())
-        self._s.previous[count] = now[k.TOP] = count
-        now[k.ON_CREDIT], now[k.NO_LEFTOVERS] = on_credit, not leftovers
-        now[k.CALLED] = now[k.SPENT] = 0
-        now[k.SPENDER] = now[k.RIVAL] = k.NONE
+        """Sweep the prefix from the start, and return the removal that got stuck, or NONE."""
+        scalars, count, new_array = self._scalars, len(self._operations), self._new_array
+        self._arrays = self._arrays._replace(previous=new_array(k.NONE), owed=new_array())
+        self._arrays.previous[count] = scalars[k.TOP] = count
+        scalars[k.ON_CREDIT], scalars[k.NO_LEFTOVERS] = on_credit, not leftovers
+        scalars[k.CALLED] = scalars[k.USED] = 0
+        scalars[k.LATEST_USER] = scalars[k.RIVAL] = k.NONE
         if self._discipline == k.LIFO:
-            stack = stack_kernel.Stack(*(new() for _ in stack_kernel.Stack._fields))
-            return self._run(stack_kernel.sweep_stack, self._end, stack)
-        queue = queue_kernel.Queue(*(new() for _ in queue_kernel.Queue._fields))
+            stack = stack_kernel.Stack(*(new_array() for _ in stack_kernel.Stack._fields))
+            return self._run_kernel(stack_kernel.sweep_stack, self._end, stack)
+        queue = queue_kernel.Queue(*(new_array() for _ in queue_kernel.Queue._fields))
         self._departed = queue.departed
-        return self._run(queue_kernel.sweep_queue, self._end, queue)
+        return self._run_kernel(queue_kernel.sweep_queue, self._end, queue)
 
-    def _linearized(self) -> Decision:
-        order = self._new()
-        order = order[self._loops.lean(k.unlink)(self._s, order) :]
+    def _build_witness(self) -> Decision:
+        order = self._new_array()
+        order = order[self._backend.compile_inline(k.write_order)(self._arrays, order) :]
         if self._discipline == k.FIFO:
-            as_swept, order = order, self._loops.filled(len(order), 0)
-            self._loops.lean(queue_kernel.line_up)(self._s, self._departed, as_swept, self._new(), order)
-        return Decision(Answer.LINEARIZED, PUT_AND_TAKE, order=self._loops.words(order), rows=self._rows)
+            as_swept, order = order, self._backend.filled(len(order), 0)
+            self._backend.compile_inline(queue_kernel.reorder_fifo_adds)(
+                self._arrays, self._departed, as_swept, self._new_array(), order
+            )
+        return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=self._backend.to_words(order), rows=self._rows)
 
-    def _taken_too_often(self, take: int) -> Decision:
-        s, found = self._s, self._new()
-        self._run(k.on_value, s.back[take] + 1, s.value[take], found)
-        core = self._items(found)
-        others = [self._operations[one] for one in core if s.role[one] == k.TAKE and one != take]
-        return Decision(Answer.REFUTED, PUT_AND_TAKE, core=sorted(core), sentence=_too_often(others), blocked=take)
+    def _reject_surplus_removal(self, removal: int) -> Decision:
+        """Return the decision for a removal of a value that had not been added often enough."""
+        sweep, collected = self._arrays, self._new_array()
+        self._run_kernel(k.collect_operations_on_value, sweep.ret[removal] + 1, sweep.value[removal], collected)
+        core = self._read_list(collected)
+        others = [self._operations[index] for index in core if sweep.role[index] == k.REMOVE and index != removal]
+        return _reject(sorted(core), _describe_surplus_removal(others), removal)
 
-    def _refuted(self) -> Decision:
+    def _reject_stuck_removal(self) -> Decision:
         """Explain why the last sweep got stuck. A contradiction without leftovers is preferred to a large one."""
-        stuck = int(self._now[k.STUCK])
-        found = self._covered(stuck, leftovers=False) or self._covered(stuck, leftovers=True)
-        if (found is None or len(found.core) > SMALL_CORE) and (stuck := self._sweep(leftovers=False)) != k.NONE:
-            found = self._covered(stuck, leftovers=False)
-        return found or Decision(Answer.REFUTED, PUT_AND_TAKE)
+        stuck = int(self._scalars[k.STUCK])
+        decision = self._find_blockers(stuck, leftovers=False) or self._find_blockers(stuck, leftovers=True)
+        if (decision is None or len(decision.core) > SMALL_CORE) and (stuck := self._sweep(leftovers=False)) != k.NONE:
+            decision = self._find_blockers(stuck, leftovers=False)
+        return decision or _reject((), "", -1)
 
-    def _covered(self, stuck: int, *, leftovers: bool) -> Decision | None:
-        """Return the refutation by the values that were in the way of a take, if they suffice."""
-        s, now, chosen, passed = self._s, self._now, self._new(), self._new()
-        deadline = s.back[stuck]
-        now[k.NO_LEFTOVERS], now[k.COVERED_UNTIL], now[k.BEST_UNTIL] = not leftovers, now[k.SINCE], 0
-        self._run(k.cover, deadline, stuck, chosen, passed)
-        if now[k.COVERED_UNTIL] < deadline:
+    def _find_blockers(self, stuck: int, *, leftovers: bool) -> Decision | None:
+        """Return the decision whose core is the elements that blocked a removal, or None if they do not suffice."""
+        sweep, scalars, chosen, passed = self._arrays, self._scalars, self._new_array(), self._new_array()
+        deadline = sweep.ret[stuck]
+        scalars[k.NO_LEFTOVERS], scalars[k.COVERED_UNTIL], scalars[k.BEST_UNTIL] = not leftovers, scalars[k.SINCE], 0
+        self._run_kernel(k.choose_blockers, deadline, stuck, chosen, passed)
+        if scalars[k.COVERED_UNTIL] < deadline:
             return None
-        puts = self._items(chosen)
-        last_leftover = max((s.back[put] for put in puts if s.take[s.value[put]] == k.NONE), default=-1)
-        left = [put for put in self._items(passed) if s.back[put] <= last_leftover]
-        unfinished = self._loops.listed(s.unfinished[: now[k.CALLED]]) if left else []
-        own = {int(s.put[s.value[stuck]])} if s.role[stuck] == k.TAKE else set()
-        ahead = sorted({*puts, *left} - own)
-        # A take that was called later shows that no unfinished one had got its value.
-        takes = [int(s.take[s.value[put]]) for put in puts]
-        takes = [take for take in takes if take != k.NONE and (now[k.CALLED] or s.call[take] < deadline)]
-        core = sorted({stuck, *own, *ahead, *takes, *unfinished})
-        sentence = _held_up(self._at(ahead), len(unfinished), self._discipline if own else None)
-        last = max(s.back[one] for one in core if s.back[one] != NEVER)
+        adds = self._read_list(chosen)
+        last_leftover = max((sweep.ret[add] for add in adds if sweep.removal[sweep.value[add]] == k.NONE), default=-1)
+        left = [add for add in self._read_list(passed) if sweep.ret[add] <= last_leftover]
+        indeterminate = self._backend.to_list(sweep.indeterminate[: scalars[k.CALLED]]) if left else []
+        own_add = {int(sweep.add[sweep.value[stuck]])} if sweep.role[stuck] == k.REMOVE else set()
+        blockers = sorted({*adds, *left} - own_add)
+        # A removal that was called later shows that no indeterminate removal had taken its element.
+        removals = [int(sweep.removal[sweep.value[add]]) for add in adds]
+        removals = [
+            removal
+            for removal in removals
+            if removal != k.NONE and (scalars[k.CALLED] or sweep.call[removal] < deadline)
+        ]
+        core = sorted({stuck, *own_add, *blockers, *removals, *indeterminate})
+        sentence = _describe_blocked_removal(
+            self._get_operations(blockers), len(indeterminate), self._discipline if own_add else None
+        )
+        last = max(sweep.ret[index] for index in core if sweep.ret[index] != NEVER)
         if last != deadline:
             sentence = f", but {did(self._operations[stuck])}{sentence}"
-        blocked = ~int(s.events[max(last, self._loops.lean(k.last_return)(s, deadline))])
-        return Decision(Answer.REFUTED, PUT_AND_TAKE, core=core, sentence=sentence, blocked=blocked)
+        blocked = ~int(sweep.events[max(last, self._backend.compile_inline(k.find_last_return)(sweep, deadline))])
+        return _reject(core, sentence, blocked)
 
-    def _at(self, places: Iterable[int]) -> list[Operation]:
-        return [self._operations[place] for place in places]
+    def _get_operations(self, indexes: Iterable[int]) -> list[Operation]:
+        return [self._operations[index] for index in indexes]
 
 
-def _too_often(others: Sequence[Operation]) -> str:
-    """Return what is wrong with a take, given the others that got its value, one for each put."""
+def _reject(core: Sequence[int], sentence: str, blocked: int) -> Decision:
+    return Decision(
+        Answer.NOT_LINEARIZABLE, QUEUE_ENGINE, core=core, sentence=sentence, blocked=blocked, core_is_final=True
+    )
+
+
+def _describe_surplus_removal(others: Sequence[Operation]) -> str:
+    """Return what is wrong with a removal, given the others that returned its value, one for each add."""
     if not others:
         return ", which nothing had put"
     times = "once" if len(others) == 1 else f"{len(others)} times"
-    who = " and ".join(f"process {one.process}" for one in others[:3])
+    who = " and ".join(f"process {op.process}" for op in others[:3])
     return f", which was put {times} and had been taken by {who}: delivered twice"
 
 
-def _held_up(ahead: Sequence[Operation], unfinished: int, discipline: int | None) -> str:
-    """Return what is wrong with a take, given the puts in its way. `discipline` is None if it found nothing."""
-    fault = "a lost element" if discipline is None else "out of order"
-    if len(ahead) > 1 or unfinished:
+def _describe_blocked_removal(blockers: Sequence[Operation], indeterminate: int, discipline: int | None) -> str:
+    """Return what is wrong with a removal, given the adds that block it. `discipline` is None if it found nothing."""
+    anomaly = "a lost element" if discipline is None else "out of order"
+    if len(blockers) > 1 or indeterminate:
         where = "there" if discipline is None else "in its way"
-        despite = f", even if unfinished operations took {unfinished}" if unfinished else ""
-        return f" while one of {listed([one.value for one in ahead])} was always {where}{despite}: {fault}"
+        despite = f", even if unfinished operations took {indeterminate}" if indeterminate else ""
+        return f" while one of {listed([op.value for op in blockers])} was always {where}{despite}: {anomaly}"
     if discipline is None:
-        return f" after {did(ahead[0])}, and nothing had taken that: {fault}"
-    return f" before {shown(ahead[0].value)}, which {WHY_AHEAD[discipline]}: {fault}"
+        return f" after {did(blockers[0])}, and nothing had taken that: {anomaly}"
+    return f" before {shown(blockers[0].value)}, which {WHY_BLOCKING[discipline]}: {anomaly}"

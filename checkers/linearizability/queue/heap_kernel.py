@@ -1,12 +1,12 @@
-"""A binary heap of numbers by key, in an array whose element 0 is its size. On integers, interpreted or compiled."""
+"""A binary min-heap of integers by key, in an array whose element 0 is its size."""
 
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 
 KEY_SHIFT = 32  # an item is a key and a number in one word
 NUMBER = (1 << KEY_SHIFT) - 1
 
 
-def push(heap: Integers, key: int, number: int) -> None:
+def heap_push(heap: Integers, key: int, number: int) -> None:
     heap[0] += 1
     item, node = key << KEY_SHIFT | number, heap[0]
     while node > 1 and heap[node >> 1] > item:
@@ -15,7 +15,8 @@ def push(heap: Integers, key: int, number: int) -> None:
     heap[node] = item
 
 
-def pop(heap: Integers) -> int:
+def heap_pop(heap: Integers) -> int:
+    """Remove the item with the smallest key, and return its number."""
     number: int = heap[1] & NUMBER
     item, node = heap[heap[0]], 1
     heap[0] -= 1

@@ -1,119 +1,126 @@
-"""The sweep over a queue of unique values: first in first out, by priority, or unordered. O(n log n).
+"""The sweep over a queue of unique values: FIFO, by priority, or unordered. O(n log n).
 
-The three differ only in when a value u that is there is in the way of the take of v: if u's put returned before v's was
-called; if u is smaller; never. Every value is in the way of a take that found nothing. A value is put when its put
-returns, and taken at the first moment at which both its operations have been called and nothing is in the way.
+The three differ only in when a present element u blocks the dequeue of v: if u's enqueue returned before v's was
+called; if u is smaller; or never. Every element blocks a dequeue that found the queue empty. An element is enqueued
+when its enqueue returns. It is dequeued at the first event at which both its operations have been called and nothing
+blocks it.
 
-Why it is right: by induction over the events, no linearization takes any value earlier than the sweep does. For a value
-that the sweep holds is then there in every linearization, and so is in the way of the same takes. Hence a take that is
-not placed when it returns has no place. If all are placed, the order is legal, for a FIFO queue after `line_up`.
+Proof: by induction over the events, no linearization dequeues any element earlier than the sweep does. An element that
+the sweep holds is then present in every linearization, and so blocks the same dequeues. Hence a dequeue that is not
+linearized by its return cannot be linearized at all. If all are linearized, the order is legal; for a FIFO queue, after
+`reorder_fifo_adds`.
 
-Leftovers are removed when nothing else is in the way of a take. Without priorities, a take that one leftover holds up
-is held up by all older ones, so that removing the oldest never wastes an unfinished take. With priorities it may: see
-`sweep.afford`.
+Leftovers are removed when nothing else blocks a dequeue. Without priorities, a dequeue that one leftover blocks is
+blocked by all older ones, so removing the oldest never wastes an indeterminate dequeue. With priorities it may: see
+`sweep_kernel.can_remove_leftovers`.
 """
 
 from typing import NamedTuple
 
-from splitbrain.checkers.linearizability.queue.heap_kernel import KEY_SHIFT, NUMBER, count_below, pop, push
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.queue.heap_kernel import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_kernel import (
+    ADD,
     EMPTY,
     IGNORED,
-    MOST_WORK,
+    INDETERMINATE,
+    MAX_WORK,
     NONE,
-    PUT,
+    REMOVE,
     SINCE,
     STUCK,
-    TAKE,
-    UNFINISHED,
     WORK,
     Sweep,
-    afford,
-    append,
+    append_item,
+    append_to_order,
+    blocker_key,
+    can_remove_leftovers,
+    effective_role,
     is_second_call,
     is_stuck,
-    note_unfinished,
-    place,
-    put_key,
+    record_indeterminate,
+    removal_key,
     remove_leftover,
-    role_of,
-    take_key,
 )
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
 
 
 class Queue(NamedTuple):
     """Three binary heaps of operations by key, and a list. Element 0 of each is its length."""
 
-    waiting: Integers  # takes
-    held: Integers  # puts of values that are taken; they are dropped once they reach the top
+    waiting: Integers  # dequeues
+    held: Integers  # enqueues of elements that are dequeued at some point; dropped once they reach the top
     leftovers: Integers
-    departed: Integers  # puts, in the order in which their values left
+    departed: Integers  # enqueues, in the order in which their elements left
 
 
-def sweep_queue(s: Sweep, queue: Queue, begin: int, end: int) -> int:
-    s.now[WORK] = 0
-    for moment in range(begin, end):
-        code = s.events[moment]
+def sweep_queue(sweep: Sweep, queue: Queue, begin: int, end: int) -> int:
+    """Extend the linearization over the events from `begin` to `end`. Sets STUCK if a dequeue has no position."""
+    sweep.scalars[WORK] = 0
+    for event in range(begin, end):
+        code = sweep.events[event]
         operation = code if code >= 0 else ~code
-        role, value = role_of(s, operation), s.value[operation]
+        role, value = effective_role(sweep, operation), sweep.value[operation]
         if role == IGNORED:
             continue
-        if role == UNFINISHED:
-            note_unfinished(s, operation)
+        if role == INDETERMINATE:
+            record_indeterminate(sweep, operation)
         elif code >= 0:
-            if role == EMPTY or is_second_call(s, operation):
-                take = operation if role == EMPTY else s.take[value]
-                push(queue.waiting, take_key(s, take), take)
-        elif role == PUT:
-            if s.previous[operation] == NONE:
-                place(s, operation)
-                push(queue.leftovers if s.take[value] == NONE else queue.held, put_key(s, operation), operation)
-        elif is_stuck(s, operation):
-            s.now[STUCK] = operation
-            s.now[SINCE] = s.call[operation if role == EMPTY else max(operation, s.put[value])]
+            if role == EMPTY or is_second_call(sweep, operation):
+                removal = operation if role == EMPTY else sweep.removal[value]
+                heap_push(queue.waiting, removal_key(sweep, removal), removal)
+        elif role == ADD:
+            if sweep.previous[operation] == NONE:
+                append_to_order(sweep, operation)
+                heap_push(
+                    queue.leftovers if sweep.removal[value] == NONE else queue.held,
+                    blocker_key(sweep, operation),
+                    operation,
+                )
+        elif is_stuck(sweep, operation):
+            sweep.scalars[STUCK] = operation
+            sweep.scalars[SINCE] = sweep.call[operation if role == EMPTY else max(operation, sweep.add[value])]
             break
-        serve(s, queue, moment)
-        if s.now[WORK] > MOST_WORK:
-            return moment + 1
+        serve_removals(sweep, queue, event)
+        if sweep.scalars[WORK] > MAX_WORK:
+            return event + 1
     return end
 
 
-def serve(s: Sweep, queue: Queue, moment: int) -> None:
-    """Place the waiting takes that nothing holds up."""
+def serve_removals(sweep: Sweep, queue: Queue, event: int) -> None:
+    """Linearize the waiting dequeues that nothing blocks."""
     waiting, held = queue.waiting, queue.held
     while waiting[0]:
-        key, take = waiting[1] >> KEY_SHIFT, waiting[1] & NUMBER
-        while held[0] and s.previous[s.take[s.value[held[1] & NUMBER]]] != NONE:
-            pop(held)
+        key, removal = waiting[1] >> KEY_SHIFT, waiting[1] & NUMBER
+        while held[0] and sweep.previous[sweep.removal[sweep.value[held[1] & NUMBER]]] != NONE:
+            heap_pop(held)
         if held[0] and held[1] >> KEY_SHIFT < key:
             return
         leftovers = count_below(queue.leftovers, key)
-        s.now[WORK] += leftovers
-        if not afford(s, take, leftovers, moment):
+        sweep.scalars[WORK] += leftovers
+        if not can_remove_leftovers(sweep, removal, leftovers, event):
             return
         for _ in range(leftovers):
-            append(queue.departed, pop(queue.leftovers))
-            remove_leftover(s)
-        if s.role[take] == TAKE:
-            put = s.put[s.value[take]]
-            append(queue.departed, put)
-            if s.previous[put] == NONE:
-                place(s, put)
-        place(s, pop(waiting))
+            append_item(queue.departed, heap_pop(queue.leftovers))
+            remove_leftover(sweep)
+        if sweep.role[removal] == REMOVE:
+            add = sweep.add[sweep.value[removal]]
+            append_item(queue.departed, add)
+            if sweep.previous[add] == NONE:
+                append_to_order(sweep, add)
+        append_to_order(sweep, heap_pop(waiting))
 
 
-def line_up(s: Sweep, departed: Integers, order: Integers, done: Integers, lined_up: Integers) -> None:
-    """Copy the order, with each put moved up before those of all values that left later or never.
+def reorder_fifo_adds(sweep: Sweep, departed: Integers, order: Integers, done: Integers, output: Integers) -> None:
+    """Copy the order to `output`, moving each enqueue before those of all elements that left later or never.
 
-    It had been called by then, or one of those values would have been in the way of its take.
+    It had been called by then; otherwise one of those elements would have blocked its dequeue.
     """
     count = gone = 0
     for operation in order:
-        while s.role[operation] == PUT and not done[operation] and gone < departed[0]:
+        while sweep.role[operation] == ADD and not done[operation] and gone < departed[0]:
             gone += 1
-            lined_up[count], done[departed[gone]] = departed[gone], 1
+            output[count], done[departed[gone]] = departed[gone], 1
             count += 1
         if not done[operation]:
-            lined_up[count] = operation
+            output[count] = operation
             count += 1

@@ -1,140 +1,144 @@
-"""The sweep over a stack of unique values. O(n c), where c pushes are open at once.
+"""The sweep over a stack of unique values. O(n c), where c pushes are pending at once.
 
-A value whose push and pop overlap is pushed and popped at one moment, which disturbs nothing. The others lie in
-*blocks*. A block has been there *since* some moment, and must be gone by its *deadline*: the return of the pop of its
-lowest value. The higher a block, the earlier its deadline. The top block is popped as a whole once all its pops have
-been called. When a push returns, its value sinks below the blocks that came after its call and are due before it is. If
-the block that stops it is due earlier too, the value joins that block. Otherwise it begins a new one.
+An element whose push and pop overlap is pushed and popped at one point, which disturbs nothing. The others form
+*blocks*. A block has been present *since* some event, and must be gone by its *deadline*: the return of the pop of its
+lowest element. The higher a block, the earlier its deadline. The top block is popped as a whole once all its pops have
+been called. When a push returns, its element sinks below the blocks that arrived after its call and are due before it
+is. If the block that stops it is also due earlier, the element joins that block. Otherwise it starts a new one.
 
-Why it is right: every step is legal and within the intervals, so that a sweep that ends has a linearization. Suppose
-that a block is still there at its deadline. At each moment since it came, the top block had a value that was certainly
-there. In any linearization the stays of two values are nested or disjoint, so that one of these values stays for that
-whole stretch. But each either began a block, and is popped by the deadline; or joined one, and was pushed after the
-stretch began. Likewise, a pop that found nothing is stuck only if some value was certainly there all the while.
+Proof: every step is legal and within its interval, so a sweep that finishes has found a linearization. Suppose instead
+that a block is still present at its deadline. At each event since it arrived, the top block had an element that was
+certainly present. In any linearization the lifetimes of two elements are nested or disjoint, so one of these elements
+is present for that whole period. But each of them either started a block, and is popped by the deadline, or joined one,
+and was pushed after the period began. Likewise, a pop that found the stack empty is stuck only if some element was
+certainly present throughout.
 
-Leftovers have no deadline of their own. Those that join a block need unfinished pops when it goes (`sweep.afford`). The
-others sink to the ground, a block that only a pop that found nothing has to clear.
+Leftovers have no deadline. Those that join a block need indeterminate pops when it is popped
+(`sweep_kernel.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
+found the stack empty.
 """
 
 from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER
+from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.linearizability.queue.sweep_kernel import (
+    ADD,
     EMPTY,
     IGNORED,
-    MOST_WORK,
+    INDETERMINATE,
+    MAX_WORK,
     NONE,
-    PUT,
     SINCE,
     STUCK,
     TOP,
-    UNFINISHED,
     WORK,
     Sweep,
-    afford,
-    append,
+    append_item,
+    append_to_order,
+    can_remove_leftovers,
+    effective_role,
+    insert_before,
     is_second_call,
     is_stuck,
-    note_unfinished,
-    place,
-    place_before,
+    record_indeterminate,
     remove_leftover,
-    role_of,
 )
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
 
 
 class Stack(NamedTuple):
-    """Blocks, each named by the push of its lowest value. The ground is named by the number of operations."""
+    """The blocks, each identified by the push of its lowest element. The ground has the number of operations."""
 
     below: Integers  # of a block, the next block; of a push that joined one, the next push in it
     highest: Integers  # push
     since: Integers
-    ready: Integers  # the moment by which all its pops have been called
+    ready: Integers  # the event by which all its pops have been called
     leftovers: Integers  # how many it has
-    waiting: Integers  # a list of pops that found nothing
+    waiting: Integers  # a list of pops that found the stack empty
 
 
-def sweep_stack(s: Sweep, stack: Stack, begin: int, end: int) -> int:
-    s.now[WORK] = 0
-    for moment in range(begin, end):
-        code = s.events[moment]
+def sweep_stack(sweep: Sweep, stack: Stack, begin: int, end: int) -> int:
+    """Extend the linearization over the events from `begin` to `end`. Sets STUCK if a pop has no position."""
+    sweep.scalars[WORK] = 0
+    for event in range(begin, end):
+        code = sweep.events[event]
         operation = code if code >= 0 else ~code
-        role, value = role_of(s, operation), s.value[operation]
+        role, value = effective_role(sweep, operation), sweep.value[operation]
         if role == IGNORED:
             continue
-        if role == UNFINISHED:
-            note_unfinished(s, operation)
+        if role == INDETERMINATE:
+            record_indeterminate(sweep, operation)
         elif code >= 0:
             if role == EMPTY:
-                append(stack.waiting, operation)
-            elif is_second_call(s, operation) and s.previous[s.put[value]] == NONE:
-                place(s, s.put[value])
-                place(s, s.take[value])
-        elif role == PUT:
-            if s.previous[operation] == NONE:
-                sink(s, stack, operation, moment)
-        elif is_stuck(s, operation):
-            s.now[STUCK] = operation
-            s.now[SINCE] = s.call[operation] if role == EMPTY else stack.since[s.put[value]]
+                append_item(stack.waiting, operation)
+            elif is_second_call(sweep, operation) and sweep.previous[sweep.add[value]] == NONE:
+                append_to_order(sweep, sweep.add[value])
+                append_to_order(sweep, sweep.removal[value])
+        elif role == ADD:
+            if sweep.previous[operation] == NONE:
+                linearize_push(sweep, stack, operation, event)
+        elif is_stuck(sweep, operation):
+            sweep.scalars[STUCK] = operation
+            sweep.scalars[SINCE] = sweep.call[operation] if role == EMPTY else stack.since[sweep.add[value]]
             break
-        pop_blocks(s, stack, moment)
-        if s.now[WORK] > MOST_WORK:
-            return moment + 1
+        pop_blocks(sweep, stack, event)
+        if sweep.scalars[WORK] > MAX_WORK:
+            return event + 1
     return end
 
 
-def deadline(s: Sweep, push: int) -> int:
-    if push == len(s.role) or s.take[s.value[push]] == NONE:
+def pop_deadline(sweep: Sweep, push: int) -> int:
+    """Return the event at which the pop of this push's element returns, or NEVER."""
+    if push == len(sweep.role) or sweep.removal[sweep.value[push]] == NONE:
         return NEVER
-    moment: int = s.back[s.take[s.value[push]]]
-    return moment
+    event: int = sweep.ret[sweep.removal[sweep.value[push]]]
+    return event
 
 
-def sink(s: Sweep, stack: Stack, push: int, moment: int) -> None:
-    """Place a push that returns: now, or just before the lowest block that it passes."""
-    end, due, pop = len(s.role), deadline(s, push), s.take[s.value[push]]
-    above, block = end, s.now[TOP]
-    while deadline(s, block) < due and stack.since[block] > s.call[push]:
+def linearize_push(sweep: Sweep, stack: Stack, push: int, event: int) -> None:
+    """Linearize a returning push: now, or just before the lowest block that its element sinks below."""
+    end, due, pop = len(sweep.role), pop_deadline(sweep, push), sweep.removal[sweep.value[push]]
+    above, block = end, sweep.scalars[TOP]
+    while pop_deadline(sweep, block) < due and stack.since[block] > sweep.call[push]:
         above, block = block, stack.below[block]
-        s.now[WORK] += 1
-    place_before(s, push, above)
-    if deadline(s, block) <= due:
+        sweep.scalars[WORK] += 1
+    insert_before(sweep, push, above)
+    if pop_deadline(sweep, block) <= due:
         stack.below[push] = stack.highest[block]
     else:
         stack.below[push] = block
         block = push
         if above == end:
-            s.now[TOP], stack.since[block] = block, moment
+            sweep.scalars[TOP], stack.since[block] = block, event
         else:
             stack.below[above], stack.since[block] = block, stack.since[above]
     stack.highest[block] = push
     if pop == NONE:
         stack.leftovers[block] += 1
     else:
-        stack.ready[block] = max(stack.ready[block], s.call[pop])
+        stack.ready[block] = max(stack.ready[block], sweep.call[pop])
 
 
-def pop_blocks(s: Sweep, stack: Stack, moment: int) -> None:
-    """Pop the blocks that are ready and, if none is left, place the pops that found nothing."""
-    ground, waiting = len(s.role), stack.waiting
-    while s.now[TOP] != ground:
-        block = s.now[TOP]
-        last = s.take[s.value[block]]
-        if stack.ready[block] > moment or not afford(s, last, stack.leftovers[block], moment):
+def pop_blocks(sweep: Sweep, stack: Stack, event: int) -> None:
+    """Pop the blocks that are ready and, if none is left, linearize the pops that found the stack empty."""
+    ground, waiting = len(sweep.role), stack.waiting
+    while sweep.scalars[TOP] != ground:
+        block = sweep.scalars[TOP]
+        last = sweep.removal[sweep.value[block]]
+        if stack.ready[block] > event or not can_remove_leftovers(sweep, last, stack.leftovers[block], event):
             return
         push = stack.highest[block]
         while push != block:
-            if s.take[s.value[push]] == NONE:
-                remove_leftover(s)
+            if sweep.removal[sweep.value[push]] == NONE:
+                remove_leftover(sweep)
             else:
-                place(s, s.take[s.value[push]])
+                append_to_order(sweep, sweep.removal[sweep.value[push]])
             push = stack.below[push]
-        place(s, last)
-        s.now[TOP] = stack.below[block]
-    if waiting[0] and afford(s, waiting[1], stack.leftovers[ground], moment):
+        append_to_order(sweep, last)
+        sweep.scalars[TOP] = stack.below[block]
+    if waiting[0] and can_remove_leftovers(sweep, waiting[1], stack.leftovers[ground], event):
         for _ in range(stack.leftovers[ground]):
-            remove_leftover(s)
+            remove_leftover(sweep)
         for number in range(waiting[0]):
-            place(s, waiting[number + 1])
+            append_to_order(sweep, waiting[number + 1])
         stack.leftovers[ground] = waiting[0] = 0

@@ -1,227 +1,233 @@
-"""What the sweeps over queues (`queue_sweep`) and stacks (`stack_sweep`) share. On integers, interpreted or compiled.
+"""The parts that the sweeps over queues (`queue_kernel`) and stacks (`stack_kernel`) share.
 
-A sweep follows the events once, and builds a linearization in which values are put as late and taken as early as
-possible. A moment is the number of an event. A value is *certainly there* from the return of its put until the call of
-its take. A *leftover* is a value whose put returned and that no take returned: only an unfinished take can remove it.
-A put that never returned and whose value nobody got is left out, which is always allowed.
+An *add* is an enqueue or a push, and a *removal* is a dequeue or a pop. A sweep follows the events once, and builds a
+linearization in which each element is added as late and removed as early as possible. An element is *certainly present*
+from the return of its add until the call of its removal. A *leftover* is an element whose add completed and that no
+removal returned: only an indeterminate removal can have removed it. An indeterminate add whose element was never
+returned is omitted, which is always allowed.
 
-Functions that take `begin` and `end` handle that range of events and return the next one, so that the caller can read
-the clock in between.
+Functions with `begin` and `end` process that range of events and return the next event index, so that the caller can
+read the clock in between.
 """
 
 from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 
-IGNORED, PUT, TAKE, EMPTY, UNFINISHED = range(5)  # roles; the last two are takes without a value
+IGNORED, ADD, REMOVE, EMPTY, INDETERMINATE = range(5)  # roles; the last two are removals without a value
 FIFO, LIFO, PRIORITY, UNORDERED = range(4)
 NONE, REPEATED = -1, -2
 LAST = (1 << 30) - 1  # a key above all others
-MOST_WORK = 1 << 18  # turns of inner loops, after which a sweep returns early
+MAX_WORK = 1 << 18  # iterations of inner loops, after which a sweep returns early
 
-# Registers.
+# Indexes into `Sweep.scalars`.
 DISCIPLINE, ON_CREDIT, NO_LEFTOVERS = 0, 1, 2  # set by the caller
 HAS_REPEATS, WORK = 3, 4
-STUCK, SINCE = 5, 6  # the take that cannot be placed, and the moment since which something was in its way
-CALLED, SPENT = 7, 8  # numbers of unfinished takes
-SPENDER, RIVAL, RIVAL_AT = 9, 10, 11  # see `afford`
-BEST, BEST_UNTIL, COVERED_UNTIL = 12, 13, 14  # see `cover`
+STUCK, SINCE = 5, 6  # the removal that cannot be linearized, and the event since which it has been blocked
+CALLED, USED = 7, 8  # counts of indeterminate removals
+LATEST_USER, RIVAL, RIVAL_AT = 9, 10, 11  # see `can_remove_leftovers`
+BEST, BEST_UNTIL, COVERED_UNTIL = 12, 13, 14  # see `choose_blockers`
 TOP = 15  # the top block of a stack
-REGISTERS = 16
+SCALAR_COUNT = 16
 
 
 class Sweep(NamedTuple):
-    """The arrays of a sweep. Those of operations have one more element, for the end of the order."""
+    """The arrays of a sweep. Those indexed by operation have one more element, which marks the end of the order."""
 
-    now: Integers
+    scalars: Integers
     events: Integers
     # of each operation
     role: Integers
     value: Integers  # a number, ascending with the value in a priority queue
     call: Integers
-    back: Integers  # the moment of its return, or NEVER
-    previous: Integers  # in the linearization, which is a circular list; NONE until it is placed
-    not_before: Integers  # the moment from which a take may use up unfinished takes
-    owed: Integers  # unfinished takes that it used on credit
+    ret: Integers  # the event index of its return, or NEVER
+    previous: Integers  # in the linearization, which is a circular list; NONE until it is linearized
+    not_before: Integers  # the first event at which a removal may use indeterminate removals
+    owed: Integers  # indeterminate removals that it used on credit
     # of each value
-    put: Integers  # or NONE, or REPEATED
-    take: Integers  # or NONE
-    unfinished: Integers  # those takes, in order of their calls
+    add: Integers  # or NONE, or REPEATED
+    removal: Integers  # or NONE
+    indeterminate: Integers  # the indeterminate removals, in call order
 
 
-def pair(s: Sweep, stock: Integers, begin: int, end: int) -> int:
-    """Find the put and the take of each value. A take is stuck if its value was not put that often."""
-    for moment in range(begin, end):
-        code = s.events[moment]
+def match_operations(sweep: Sweep, stock: Integers, begin: int, end: int) -> int:
+    """Find the add and the removal of each value. A removal is STUCK if its value was not added often enough."""
+    for event in range(begin, end):
+        code = sweep.events[event]
         operation = code if code >= 0 else ~code
-        value = s.value[operation]
+        value = sweep.value[operation]
         if code >= 0:
-            s.call[operation], s.back[operation] = moment, NEVER
-            if s.role[operation] == PUT:
+            sweep.call[operation], sweep.ret[operation] = event, NEVER
+            if sweep.role[operation] == ADD:
                 stock[value] += 1
-                if s.put[value] == NONE:
-                    s.put[value] = operation
+                if sweep.add[value] == NONE:
+                    sweep.add[value] = operation
                 else:
-                    s.put[value], s.now[HAS_REPEATS] = REPEATED, 1
+                    sweep.add[value], sweep.scalars[HAS_REPEATS] = REPEATED, 1
         else:
-            s.back[operation] = moment
-            if s.role[operation] == TAKE:
+            sweep.ret[operation] = event
+            if sweep.role[operation] == REMOVE:
                 stock[value] -= 1
-                s.take[value] = operation
+                sweep.removal[value] = operation
                 if stock[value] < 0:
-                    s.now[STUCK] = operation
+                    sweep.scalars[STUCK] = operation
                     break
     return end
 
 
-def role_of(s: Sweep, operation: int) -> int:
-    """Return the role of an operation in the events that were paired. Values that were put twice are ignored."""
-    role: int = s.role[operation]
-    if role >= TAKE and s.back[operation] == NEVER:
-        return UNFINISHED
+def effective_role(sweep: Sweep, operation: int) -> int:
+    """Return the role of an operation within the matched events. Values that were added twice are IGNORED."""
+    role: int = sweep.role[operation]
+    if role >= REMOVE and sweep.ret[operation] == NEVER:
+        return INDETERMINATE
     if role == EMPTY:
         return role
-    value = s.value[operation]
-    if s.put[value] == REPEATED or (s.now[NO_LEFTOVERS] and s.take[value] == NONE):
+    value = sweep.value[operation]
+    if sweep.add[value] == REPEATED or (sweep.scalars[NO_LEFTOVERS] and sweep.removal[value] == NONE):
         return IGNORED
     return role
 
 
-def is_second_call(s: Sweep, operation: int) -> bool:
-    """Return whether with the call of this put or take, both operations on its value have been called."""
-    put, take = s.put[s.value[operation]], s.take[s.value[operation]]
-    return bool(take != NONE and operation == max(put, take))
+def is_second_call(sweep: Sweep, operation: int) -> bool:
+    """Return whether this call is the later one of the two calls that add and remove its value."""
+    add, removal = sweep.add[sweep.value[operation]], sweep.removal[sweep.value[operation]]
+    return bool(removal != NONE and operation == max(add, removal))
 
 
-def place_before(s: Sweep, operation: int, later: int) -> None:
-    s.previous[operation] = s.previous[later]
-    s.previous[later] = operation
+def insert_before(sweep: Sweep, operation: int, later: int) -> None:
+    """Insert an operation into the linearization, just before `later`."""
+    sweep.previous[operation] = sweep.previous[later]
+    sweep.previous[later] = operation
 
 
-def place(s: Sweep, operation: int) -> None:
-    place_before(s, operation, len(s.role))
+def append_to_order(sweep: Sweep, operation: int) -> None:
+    """Append an operation to the linearization."""
+    insert_before(sweep, operation, len(sweep.role))
 
 
-def append(items: Integers, item: int) -> None:
+def append_item(items: Integers, item: int) -> None:
     """Append to a list whose element 0 is its length."""
     items[0] += 1
     items[items[0]] = item
 
 
-def note_unfinished(s: Sweep, take: int) -> None:
-    s.unfinished[s.now[CALLED]] = take
-    s.now[CALLED] += 1
+def record_indeterminate(sweep: Sweep, removal: int) -> None:
+    """Make an indeterminate removal available for removing a leftover."""
+    sweep.indeterminate[sweep.scalars[CALLED]] = removal
+    sweep.scalars[CALLED] += 1
 
 
-def afford(s: Sweep, take: int, leftovers: int, moment: int) -> bool:
-    """Return whether unfinished takes can now remove that many leftovers, which are in the way of a take.
+def can_remove_leftovers(sweep: Sweep, removal: int, leftovers: int, event: int) -> bool:
+    """Return whether indeterminate removals can now remove the `leftovers` elements that block `removal`.
 
-    They have to go before that take returns, but not necessarily now, and a more urgent take may go short. So a refusal
-    is beyond doubt only if all takes that have used unfinished ones have returned. Otherwise the last of them to return
-    is noted as the RIVAL. ON_CREDIT, a take pays only when it returns: no refusal is in doubt, but there is no witness.
+    These must be gone before `removal` returns, but not necessarily now, and a more urgent removal may then run short.
+    So a refusal is certain only if all removals that have used indeterminate ones have returned. Otherwise the last of
+    them to return is recorded as the RIVAL. With ON_CREDIT, a removal pays only when it returns: every refusal is then
+    certain, but there is no witness.
     """
-    now = s.now
+    scalars = sweep.scalars
     if leftovers == 0:
         return True
-    if moment < s.not_before[take]:
+    if event < sweep.not_before[removal]:
         return False
-    spender = now[SPENDER]
-    if now[SPENT] + leftovers > now[CALLED]:
-        if spender != NONE and s.back[spender] > moment:
-            now[RIVAL], now[RIVAL_AT] = spender, moment
+    latest_user = scalars[LATEST_USER]
+    if scalars[USED] + leftovers > scalars[CALLED]:
+        if latest_user != NONE and sweep.ret[latest_user] > event:
+            scalars[RIVAL], scalars[RIVAL_AT] = latest_user, event
         return False
-    if now[ON_CREDIT]:
-        s.owed[take] = leftovers
-    elif spender == NONE or s.back[take] > s.back[spender]:
-        now[SPENDER] = take
+    if scalars[ON_CREDIT]:
+        sweep.owed[removal] = leftovers
+    elif latest_user == NONE or sweep.ret[removal] > sweep.ret[latest_user]:
+        scalars[LATEST_USER] = removal
     return True
 
 
-def remove_leftover(s: Sweep) -> None:
-    """Place the next unfinished take."""
-    if not s.now[ON_CREDIT]:
-        place(s, s.unfinished[s.now[SPENT]])
-        s.now[SPENT] += 1
+def remove_leftover(sweep: Sweep) -> None:
+    """Linearize the next unused indeterminate removal."""
+    if not sweep.scalars[ON_CREDIT]:
+        append_to_order(sweep, sweep.indeterminate[sweep.scalars[USED]])
+        sweep.scalars[USED] += 1
 
 
-def is_stuck(s: Sweep, take: int) -> bool:
-    """Return whether a take that returns has not been placed, or cannot pay what it owes."""
-    s.now[SPENT] += s.owed[take]
-    return bool(s.previous[take] == NONE or s.now[SPENT] > s.now[CALLED])
+def is_stuck(sweep: Sweep, removal: int) -> bool:
+    """Return whether a returning removal has not been linearized, or cannot pay for what it used on credit."""
+    sweep.scalars[USED] += sweep.owed[removal]
+    return bool(sweep.previous[removal] == NONE or sweep.scalars[USED] > sweep.scalars[CALLED])
 
 
-def put_key(s: Sweep, put: int) -> int:
-    """In a queue, a value that is there is in the way of all takes with a greater key."""
-    discipline = s.now[DISCIPLINE]
-    key: int = s.back[put] if discipline == FIFO else s.value[put] if discipline == PRIORITY else 0
+def blocker_key(sweep: Sweep, add: int) -> int:
+    """Return the key of an added element. In a queue, a present element blocks all removals with a greater key."""
+    discipline = sweep.scalars[DISCIPLINE]
+    key: int = sweep.ret[add] if discipline == FIFO else sweep.value[add] if discipline == PRIORITY else 0
     return key
 
 
-def take_key(s: Sweep, take: int) -> int:
-    if s.role[take] == EMPTY:
+def removal_key(sweep: Sweep, removal: int) -> int:
+    """Return the key of a removal, which is blocked by present elements with a smaller `blocker_key`."""
+    if sweep.role[removal] == EMPTY:
         return LAST
-    discipline, value = s.now[DISCIPLINE], s.value[take]
-    key: int = s.call[s.put[value]] if discipline == FIFO else value if discipline == PRIORITY else 0
+    discipline, value = sweep.scalars[DISCIPLINE], sweep.value[removal]
+    key: int = sweep.call[sweep.add[value]] if discipline == FIFO else value if discipline == PRIORITY else 0
     return key
 
 
-def is_in_the_way(s: Sweep, put: int, stuck: int) -> bool:
-    """Return whether a value counts against the stuck take. On a stack it does if it cannot be there throughout."""
-    if s.now[DISCIPLINE] != LIFO or s.role[stuck] == EMPTY:
-        return put_key(s, put) < take_key(s, stuck)
-    take = s.take[s.value[put]]
-    return bool(s.call[put] > s.now[SINCE] or (take != NONE and s.back[take] <= s.back[stuck]))
+def blocks_removal(sweep: Sweep, add: int, stuck: int) -> bool:
+    """Return whether an element blocks the stuck removal. On a stack it does unless it can lie below throughout."""
+    if sweep.scalars[DISCIPLINE] != LIFO or sweep.role[stuck] == EMPTY:
+        return blocker_key(sweep, add) < removal_key(sweep, stuck)
+    removal = sweep.removal[sweep.value[add]]
+    return bool(sweep.call[add] > sweep.scalars[SINCE] or (removal != NONE and sweep.ret[removal] <= sweep.ret[stuck]))
 
 
-def cover(s: Sweep, stuck: int, chosen: Integers, leftovers: Integers, begin: int, end: int) -> int:
-    """Choose the fewest puts such that from SINCE on, one of their values is certainly in the way of the stuck take.
+def choose_blockers(sweep: Sweep, stuck: int, chosen: Integers, leftovers: Integers, begin: int, end: int) -> int:
+    """Choose the fewest adds such that, from SINCE on, one of their elements certainly blocks the stuck removal.
 
-    The nth leftover counts until the nth unfinished take is called: till then, one of the first n is there.
-    COVERED_UNTIL stays at the first moment that nothing covers.
+    The nth leftover counts until the nth indeterminate removal is called: until then, one of the first n is present.
+    COVERED_UNTIL stays at the first event at which none of them blocks.
     """
-    now = s.now
-    for moment in range(begin, end):
-        put = ~s.events[moment]
-        if put >= 0 and role_of(s, put) == PUT and is_in_the_way(s, put, stuck):
-            take = s.take[s.value[put]]
-            if take == NONE:
-                take = s.unfinished[leftovers[0]] if leftovers[0] < now[CALLED] else NONE
-                append(leftovers, put)
-            until = NEVER if take == NONE else s.call[take]
-            if until > now[BEST_UNTIL]:
-                now[BEST], now[BEST_UNTIL] = put, until
-        if now[COVERED_UNTIL] == moment and now[BEST_UNTIL] > moment:
-            append(chosen, now[BEST])
-            now[COVERED_UNTIL] = now[BEST_UNTIL]
+    scalars = sweep.scalars
+    for event in range(begin, end):
+        add = ~sweep.events[event]
+        if add >= 0 and effective_role(sweep, add) == ADD and blocks_removal(sweep, add, stuck):
+            removal = sweep.removal[sweep.value[add]]
+            if removal == NONE:
+                removal = sweep.indeterminate[leftovers[0]] if leftovers[0] < scalars[CALLED] else NONE
+                append_item(leftovers, add)
+            until = NEVER if removal == NONE else sweep.call[removal]
+            if until > scalars[BEST_UNTIL]:
+                scalars[BEST], scalars[BEST_UNTIL] = add, until
+        if scalars[COVERED_UNTIL] == event and scalars[BEST_UNTIL] > event:
+            append_item(chosen, scalars[BEST])
+            scalars[COVERED_UNTIL] = scalars[BEST_UNTIL]
     return end
 
 
-def on_value(s: Sweep, value: int, found: Integers, begin: int, end: int) -> int:
-    """List the puts of a value that were called, and its takes that returned."""
-    for moment in range(begin, end):
-        code = s.events[moment]
+def collect_operations_on_value(sweep: Sweep, value: int, output: Integers, begin: int, end: int) -> int:
+    """Append to `output` the adds of a value that were called, and its removals that returned."""
+    for event in range(begin, end):
+        code = sweep.events[event]
         operation = code if code >= 0 else ~code
-        if s.value[operation] == value and s.role[operation] == (PUT if code >= 0 else TAKE):
-            append(found, operation)
+        if sweep.value[operation] == value and sweep.role[operation] == (ADD if code >= 0 else REMOVE):
+            append_item(output, operation)
     return end
 
 
-def last_return(s: Sweep, moment: int) -> int:
-    """Return the moment by which all takes that were called before this one have returned, if they ever do."""
-    last = moment
-    for earlier in range(moment):
-        take = s.events[earlier]
-        if take >= 0 and s.role[take] >= TAKE and s.back[take] != NEVER:
-            last = max(last, s.back[take])
+def find_last_return(sweep: Sweep, event: int) -> int:
+    """Return the event by which all completed removals that were called before `event` have returned."""
+    last = event
+    for earlier in range(event):
+        removal = sweep.events[earlier]
+        if removal >= 0 and sweep.role[removal] >= REMOVE and sweep.ret[removal] != NEVER:
+            last = max(last, sweep.ret[removal])
     return last
 
 
-def unlink(s: Sweep, order: Integers) -> int:
-    """Write the linearization to the end of `order`, and return where it begins."""
-    first, operation = len(order), s.previous[len(s.role)]
-    while operation != len(s.role):
+def write_order(sweep: Sweep, order: Integers) -> int:
+    """Write the linearization to the end of `order`, and return the index at which it begins."""
+    first, operation = len(order), sweep.previous[len(sweep.role)]
+    while operation != len(sweep.role):
         first -= 1
         order[first] = operation
-        operation = s.previous[operation]
+        operation = sweep.previous[operation]
     return first

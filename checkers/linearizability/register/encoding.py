@@ -1,4 +1,7 @@
-"""Operations on a register as integers, for the register and versions engines. Those of a recording are not built."""
+"""Encode register operations as columns of integers, for the register and versions engines.
+
+A columnar history is encoded directly, without building its `Operation` objects.
+"""
 
 from array import array
 from collections.abc import Callable, Sequence
@@ -19,78 +22,84 @@ from splitbrain.checkers.linearizability.register.zones_kernel import CAS, READ,
 from splitbrain.checkers.models import State, cas_argument
 from splitbrain.checkers.models.registers import READ_WRITE_CAS, value_after
 
-FAILED, BLIND = 3, 4  # the roles of a failed cas that reports what it found, and of one that does not
+FAILED_CAS, BLIND_FAILED_CAS = 3, 4  # roles: with the actual value reported, and without
 
 
-class Rows(NamedTuple):
-    """The role of each operation, what it compared with if it is a cas, what it wrote or saw, and its ranks.
+class RegisterRows(NamedTuple):
+    """For each operation: its role, the value that a cas expected, the value written or read, and its ranks.
 
-    Equal values have equal codes. If `values` is not 0, the codes are the numbers below it.
+    Equal values have equal codes. If `values` is not 0, the codes are the integers below it.
     """
 
     role: "array[int]"
     old: "array[int]"
     new: "array[int]"
     call: "array[int]"
-    back: "array[int]"
+    ret: "array[int]"
     initial: Code
     values: int = 0
 
 
-def rows_of(operations: Sequence[Operation], initial: State) -> Rows | None:
-    """Return None if a user's model has other operations than a register. Raises ModelError for a malformed cas."""
+def encode_operations(operations: Sequence[Operation], initial: State) -> RegisterRows | None:
+    """Return the columns, or None if a custom model has other operations. Raises ModelError for a malformed cas."""
     examples = operations.examples if isinstance(operations, RecordedOperations) else operations
-    if not {one.f for one in examples} <= READ_WRITE_CAS:
+    if not {op.f for op in examples} <= READ_WRITE_CAS:
         return None
     if isinstance(operations, RecordedOperations):
-        return _of_recording(operations, initial)
+        return _encode_recording(operations, initial)
     number = Numbers({initial: 0})
-    return Rows(
-        role=array("q", map(_role, paced(operations))),
-        old=array("q", [number[cas_argument(one)[0]] if one.f == "cas" else 0 for one in paced(operations)]),
-        new=array("q", [number.setdefault(value_after(one), len(number)) for one in paced(operations)]),
-        call=array("q", [one.call_rank for one in operations]),
-        back=array("q", [one.return_rank for one in operations]),
+    return RegisterRows(
+        role=array("q", map(_classify_operation, paced(operations))),
+        old=array("q", [number[cas_argument(op)[0]] if op.f == "cas" else 0 for op in paced(operations)]),
+        new=array("q", [number.setdefault(value_after(op), len(number)) for op in paced(operations)]),
+        call=array("q", [op.call_rank for op in operations]),
+        ret=array("q", [op.return_rank for op in operations]),
         initial=0,
         values=len(number),
     )
 
 
-def _of_recording(operations: RecordedOperations, initial: State) -> Rows:
+def _encode_recording(operations: RecordedOperations, initial: State) -> RegisterRows:
+    """Return the columns for a columnar history, reusing the codes of its value table."""
     (examples, shape), recording = operations.shapes, operations.recording
-    table, call, back = recording.table, array("q", operations.calls), array("q", operations.ends)
-    role, start = gathered(array("q", map(_role, examples)), shape), table.code(initial)
-    said_at = computed(lambda call, end, role: call + (end - call) * (role == READ), call, back, role)
-    old, new = array("q", [start]) * len(role), gathered(recording.value, said_at)
-    for place in paced(chosen([one.f == "cas" for one in examples], shape)):
-        old[place], new[place] = table.parts(new[place]) or map(table.code, cas_argument(operations[place]))
-        if role[place] == FAILED and recording.actual:
-            new[place] = recording.actual[back[place]]
-    for place in chosen([not one.returned for one in examples], shape):
-        back[place] = NEVER
-    if alike := _alike(table):
-        old, new, start = array("q", map(alike, paced(old))), array("q", map(alike, paced(new))), alike(start)
-    return Rows(role, old, new, call, back, start)
+    table, call, ret = recording.table, array("q", operations.calls), array("q", operations.ends)
+    role, start = gathered(array("q", map(_classify_operation, examples)), shape), table.code(initial)
+    value_events = computed(lambda call, end, role: call + (end - call) * (role == READ), call, ret, role)
+    old, new = array("q", [start]) * len(role), gathered(recording.value, value_events)
+    for index in paced(chosen([op.f == "cas" for op in examples], shape)):
+        old[index], new[index] = table.parts(new[index]) or map(table.code, cas_argument(operations[index]))
+        if role[index] == FAILED_CAS and recording.actual:
+            new[index] = recording.actual[ret[index]]
+    for index in chosen([not op.returned for op in examples], shape):
+        ret[index] = NEVER
+    if canonicalize := _build_canonicalizer(table):
+        old, new, start = (
+            array("q", map(canonicalize, paced(old))),
+            array("q", map(canonicalize, paced(new))),
+            canonicalize(start),
+        )
+    return RegisterRows(role, old, new, call, ret, start)
 
 
-def _role(operation: Operation) -> int:
+def _classify_operation(operation: Operation) -> int:
+    """Return READ, WRITE, CAS, FAILED_CAS or BLIND_FAILED_CAS."""
     if operation.f != "cas":
         return READ if operation.f == "read" else WRITE
     if operation.status != "fail":
         return CAS
-    return BLIND if operation.actual is UNSET else FAILED
+    return BLIND_FAILED_CAS if operation.actual is UNSET else FAILED_CAS
 
 
-def _alike(table: ValueTable) -> Callable[[Code], Code] | None:
-    """Return a function from codes to codes that are equal for equal values, or None if codes already are.
+def _build_canonicalizer(table: ValueTable) -> Callable[[Code], Code] | None:
+    """Return a function that maps the codes of equal values to one code, or None if they have one already.
 
-    A pair gets a new code each time it occurs, and 1.0 equals 1.
+    They may not: a pair gets a new code each time it occurs, and 1.0 equals 1.
     """
     if not table.pairs and PLAIN.issuperset(map(type, table.kept)):
         return None
     first: dict[object, Code] = {}
 
-    def alike(code: Code) -> Code:
+    def canonicalize(code: Code) -> Code:
         if code & KIND not in (KEPT, PAIR) or code == UNSET_CODE:
             return code
         value = table.value(code)
@@ -98,4 +107,4 @@ def _alike(table: ValueTable) -> Callable[[Code], Code] | None:
             return table.code(int(value))  # type: ignore[call-overload]
         return first.setdefault(value, code)
 
-    return alike
+    return canonicalize

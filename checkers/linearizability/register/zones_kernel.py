@@ -1,28 +1,27 @@
-"""The loops of the register engine, on integers: plain Python on lists, or compiled by numba for arrays.
+"""The inner loops of the register engine. `zones` explains the algorithm.
 
-`checkers.linearizability.register.zones` explains the algorithm. An operation is its position in order of calls, a
-value is a number, and INIT stands for the operation that wrote the initial value.
+An operation is its index in call order, a value is a number, and INIT stands for the operation that wrote the initial
+value. `call` and `ret` hold the ranks of each operation's call and return.
 """
 
-from typing import Any
-
-Integers = Any
+from splitbrain.checkers.jit.backend import Integers
 
 READ, WRITE, CAS = 0, 1, 2
 NONE, INIT, MANY = -1, -2, -3
 NEVER = 1 << 62
 BEFORE_ALL = -1
 
-# results; `fault` then has up to four culprits
-FINE, NOT_UNIQUE, NEVER_WRITTEN, CONSUMED_TWICE, CAS_CYCLE, CHAIN_ORDER, OVERLAP, SQUEEZED = 0, 1, 2, 3, 4, 5, 6, 7
+# Status codes. After a failure, `culprits` holds up to four operations that caused it.
+OK, NOT_UNIQUE, NEVER_WRITTEN, CONSUMED_TWICE, CAS_CYCLE, CHAIN_ORDER, OVERLAP, NESTED = 0, 1, 2, 3, 4, 5, 6, 7
 
 
-def link(
-    kind: Integers, old: Integers, new: Integers, back: Integers, initial: int,
-    producer: Integers, consumer: Integers, needed: Integers, stack: Integers, fault: Integers,
+def link_values(
+    kind: Integers, old: Integers, new: Integers, ret: Integers, initial: int,
+    producer: Integers, consumer: Integers, needed: Integers, stack: Integers, culprits: Integers,
 ) -> int:  # fmt: skip
-    """Find the producer and the consumer of every value that matters. `needed` is 1 + an operation that needs the
-    value.
+    """Find the operation that wrote each observed value, and the cas that replaced it. Return a status code.
+
+    `needed[value]` becomes 1 + the index of an operation that observed the value.
     """
     for operation in range(len(kind)):
         if kind[operation] != READ:
@@ -34,10 +33,10 @@ def link(
         value = NONE
         if kind[operation] == READ:
             value = new[operation]
-        elif kind[operation] == CAS and back[operation] != NEVER:
+        elif kind[operation] == CAS and ret[operation] != NEVER:
             value = old[operation]
             if consumer[value] != NONE:
-                fault[0], fault[1] = consumer[value], operation
+                culprits[0], culprits[1] = consumer[value], operation
                 return CONSUMED_TWICE if producer[value] != MANY else NOT_UNIQUE
             consumer[value] = operation
         if value != NONE and needed[value] == 0:
@@ -49,73 +48,75 @@ def link(
         value = stack[depth]
         source = producer[value]
         if source == NONE:
-            fault[0] = needed[value] - 1
+            culprits[0] = needed[value] - 1
             return NEVER_WRITTEN
         if source == MANY:
             return NOT_UNIQUE
-        if source != INIT and kind[source] == CAS and back[source] == NEVER:
+        if source != INIT and kind[source] == CAS and ret[source] == NEVER:
             before = old[source]
             if consumer[before] != NONE and consumer[before] != source:
-                fault[0], fault[1] = consumer[before], source
-                fault[2] = needed[value] - 1
+                culprits[0], culprits[1] = consumer[before], source
+                culprits[2] = needed[value] - 1
                 return CONSUMED_TWICE if producer[before] != MANY else NOT_UNIQUE
             consumer[before] = source
             if needed[before] == 0:
                 needed[before] = 1 + source
                 stack[depth] = before
                 depth += 1
-    return FINE
+    return OK
 
 
-def readers(kind: Integers, new: Integers, call: Integers, back: Integers, first: Integers, last: Integers) -> None:
+def find_extreme_readers(
+    kind: Integers, new: Integers, call: Integers, ret: Integers, first: Integers, last: Integers
+) -> None:
     """Find, for each value, the reader that returned first and the one that was called last."""
     for operation in range(len(kind)):
         if kind[operation] == READ:
             value = new[operation]
-            if first[value] == NONE or back[operation] < back[first[value]]:
+            if first[value] == NONE or ret[operation] < ret[first[value]]:
                 first[value] = operation
             last[value] = operation  # operations are in order of their calls
 
 
-def chains(
-    kind: Integers, new: Integers, call: Integers, back: Integers, initial: int,
+def build_chains(
+    kind: Integers, new: Integers, call: Integers, ret: Integers, initial: int,
     producer: Integers, consumer: Integers, needed: Integers, first: Integers, last: Integers,
-    start: Integers, low: Integers, high: Integers, fault: Integers,
+    start: Integers, low: Integers, high: Integers, culprits: Integers,
 ) -> int:  # fmt: skip
-    """Build the chains, each from a blind write (or INIT) along the cas that follow. Return their number or ~fault.
+    """Build the chains, each from a blind write or INIT through the cas that follow. Return their number, or ~status.
 
-    `low` is the operation of a chain that returned first, `high` the one called last, or INIT. `needed` becomes
-    negative for the values on a chain.
+    `low` is the operation of a chain that returned first, and `high` the one that was called last, or INIT. `needed`
+    becomes negative for the values on a chain.
     """
     count = 0
     for begin in range(-1, len(kind)):
         if begin == -1:
-            operation, value, alone = INIT, initial, needed[initial] == 0
+            operation, value, is_unobserved = INIT, initial, needed[initial] == 0
         else:
             if kind[begin] != WRITE:
                 continue
-            operation, value, alone = begin, new[begin], needed[new[begin]] == 0
-            if (alone and back[begin] == NEVER) or (not alone and producer[value] != begin):
+            operation, value, is_unobserved = begin, new[begin], needed[new[begin]] == 0
+            if (is_unobserved and ret[begin] == NEVER) or (not is_unobserved and producer[value] != begin):
                 continue
         start[count] = operation
         earliest, latest = operation, operation
         while True:
             if operation >= 0:
-                if latest >= 0 and back[operation] < call[latest]:
-                    fault[0], fault[1] = operation, latest
+                if latest >= 0 and ret[operation] < call[latest]:
+                    culprits[0], culprits[1] = operation, latest
                     return ~CHAIN_ORDER
                 if latest < 0 or call[operation] > call[latest]:
                     latest = operation
-                if earliest >= 0 and back[operation] < back[earliest]:
+                if earliest >= 0 and ret[operation] < ret[earliest]:
                     earliest = operation
-            if alone:
+            if is_unobserved:
                 break
             needed[value] = -1
             if first[value] >= 0:
-                if latest >= 0 and back[first[value]] < call[latest]:
-                    fault[0], fault[1] = first[value], latest
+                if latest >= 0 and ret[first[value]] < call[latest]:
+                    culprits[0], culprits[1] = first[value], latest
                     return ~CHAIN_ORDER
-                if earliest >= 0 and back[first[value]] < back[earliest]:
+                if earliest >= 0 and ret[first[value]] < ret[earliest]:
                     earliest = first[value]
                 if latest < 0 or call[last[value]] > call[latest]:
                     latest = last[value]
@@ -123,68 +124,66 @@ def chains(
             if operation == NONE:
                 break
             value = new[operation]
-            alone = needed[value] == 0
+            is_unobserved = needed[value] == 0
         low[count], high[count] = earliest, latest
         count += 1
     for value in range(len(needed)):
         if needed[value] > 0:
-            fault[0] = needed[value] - 1
-            fault[1] = value
+            culprits[0] = needed[value] - 1
+            culprits[1] = value
             return ~CAS_CYCLE
     return count
 
 
-def zones(
-    count: int, call: Integers, back: Integers, low: Integers, high: Integers, earliest: Integers, latest: Integers
+def compute_zones(
+    count: int, call: Integers, ret: Integers, low: Integers, high: Integers, earliest: Integers, latest: Integers
 ) -> int:
-    """Store the first return and the last call of every chain. Return how many chains are forward:
-    current in between.
-    """
+    """Store the first return and the last call of every chain, its zone. Return the number of forward zones."""
     forward = 0
     for chain in range(count):
-        earliest[chain] = BEFORE_ALL if low[chain] == INIT else back[low[chain]]
+        earliest[chain] = BEFORE_ALL if low[chain] == INIT else ret[low[chain]]
         latest[chain] = BEFORE_ALL if high[chain] == INIT else call[high[chain]]
         forward += earliest[chain] < latest[chain]
     return forward
 
 
-def overlap(forwards: Integers, earliest: Integers, latest: Integers, fault: Integers) -> int:
+def check_forward_zones(forwards: Integers, earliest: Integers, latest: Integers, culprits: Integers) -> int:
     """Return OVERLAP if two forward chains, in order of `earliest`, must be current at the same time."""
-    for place in range(1, len(forwards)):
-        if earliest[forwards[place]] < latest[forwards[place - 1]]:
-            fault[0], fault[1] = forwards[place - 1], forwards[place]
+    for index in range(1, len(forwards)):
+        if earliest[forwards[index]] < latest[forwards[index - 1]]:
+            culprits[0], culprits[1] = forwards[index - 1], forwards[index]
             return OVERLAP
-    return FINE
+    return OK
 
 
-def squeeze(
+def check_backward_zones(
     order: Integers, forwards: Integers, earliest: Integers, latest: Integers,
-    major: Integers, minor: Integers, fault: Integers,
+    major: Integers, minor: Integers, culprits: Integers,
 ) -> int:  # fmt: skip
-    """Return SQUEEZED if a backward chain lies inside a forward one. Otherwise store the sort keys of a witness.
+    """Return NESTED if a backward zone lies inside a forward zone. Otherwise store the sort keys of a witness.
 
-    `order` has the backward chains by `latest`. With m for `earliest` and M for `latest`, the keys are (m, 0) for a
-    forward chain, (its m, 1 + own M) for a backward one that comes right after a forward one, and (M, 0) for all
-    others.
+    `order` holds the backward chains by `latest`. With m for `earliest` and M for `latest`, the keys are (m, 0) for a
+    forward chain, (m of the forward chain, 1 + M) for a backward chain that comes right after a forward one, and (M, 0)
+    for all others.
     """
-    place = -1
+    index = -1
     for chain in forwards:
         major[chain], minor[chain] = 2 * earliest[chain], 0
     for chain in order:
-        while place + 1 < len(forwards) and earliest[forwards[place + 1]] < latest[chain]:
-            place += 1
+        while index + 1 < len(forwards) and earliest[forwards[index + 1]] < latest[chain]:
+            index += 1
         major[chain], minor[chain] = 2 * latest[chain] + 1, 0
-        if place >= 0:
-            holder = forwards[place]
+        if index >= 0:
+            holder = forwards[index]
             if latest[holder] > earliest[chain]:
-                fault[0], fault[1] = chain, holder
-                return SQUEEZED
+                culprits[0], culprits[1] = chain, holder
+                return NESTED
             if latest[holder] > latest[chain]:
                 major[chain], minor[chain] = 2 * earliest[holder], 1 + latest[chain]
-    return FINE
+    return OK
 
 
-def group(kind: Integers, new: Integers, offset: Integers, grouped: Integers) -> None:
+def group_reads(kind: Integers, new: Integers, offset: Integers, grouped: Integers) -> None:
     """Group the reads by value, in order of calls. Group v ends at `offset[v]`, where group v + 1 begins."""
     for operation in range(len(kind)):
         if kind[operation] == READ:
@@ -197,13 +196,11 @@ def group(kind: Integers, new: Integers, offset: Integers, grouped: Integers) ->
             offset[new[operation]] += 1
 
 
-def emit(
+def write_witness(
     order: Integers, start: Integers, initial: int, new: Integers, consumer: Integers, needed: Integers,
     offset: Integers, grouped: Integers, witness: Integers,
 ) -> int:  # fmt: skip
-    """Write the chains in order: each producer, its readers, and so on along the chain. Return the number of
-    operations.
-    """
+    """Write the chains in `order` to `witness`, each update followed by its readers. Return the length."""
     count = 0
     for chain in order:
         operation = start[chain]
@@ -214,8 +211,8 @@ def emit(
                 count += 1
             if needed[value] == 0:
                 break
-            for place in range(offset[value - 1] if value else 0, offset[value]):
-                witness[count] = grouped[place]
+            for index in range(offset[value - 1] if value else 0, offset[value]):
+                witness[count] = grouped[index]
                 count += 1
             operation = consumer[value]
             if operation == NONE:
@@ -224,17 +221,17 @@ def emit(
     return count
 
 
-def replay(
-    witness: Integers, count: int, kind: Integers, old: Integers, new: Integers, call: Integers, back: Integers,
-    initial: int, placed: Integers,
+def replay_witness(
+    witness: Integers, count: int, kind: Integers, old: Integers, new: Integers, call: Integers, ret: Integers,
+    initial: int, linearized: Integers,
 ) -> int:  # fmt: skip
-    """Return -1 if the witness is a linearization, or the operation at fault. Knows nothing of chains."""
+    """Return -1 if the witness is a linearization, or else the first wrong operation. Does not use the chains."""
     state, latest = initial, BEFORE_ALL
-    for place in range(count):
-        operation: int = witness[place]
-        if placed[operation] or back[operation] < latest:
+    for index in range(count):
+        operation: int = witness[index]
+        if linearized[operation] or ret[operation] < latest:
             return operation
-        placed[operation] = 1
+        linearized[operation] = 1
         latest = max(latest, call[operation])
         if kind[operation] == READ and new[operation] != state:
             return operation
@@ -242,6 +239,6 @@ def replay(
             return operation
         state = new[operation]
     for missing in range(len(kind)):
-        if back[missing] != NEVER and placed[missing] == 0:
+        if ret[missing] != NEVER and linearized[missing] == 0:
             return missing
     return -1

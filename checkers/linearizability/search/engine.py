@@ -1,82 +1,94 @@
-"""The search engine: the frontier search of `checkers.linearizability.search.scheduler`, set up for a history and its
-budget.
-"""
+"""The search engine, which decides histories of any model: set up a frontier search for a history and its budget."""
 
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import interpreted, loops_for
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.loader import get_python_backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
-from splitbrain.checkers.linearizability.search.layout import BYTES_OF_A_KIND, NoRoomError, require_room
-from splitbrain.checkers.linearizability.search.scheduler import Frontier, Refute
-from splitbrain.checkers.linearizability.search.state_strings import TextStates
-from splitbrain.checkers.linearizability.search.state_table_cache import graph_for
+from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend
+from splitbrain.checkers.linearizability.search.layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
+from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch, Precheck
+from splitbrain.checkers.linearizability.search.state_strings import StringStates
+from splitbrain.checkers.linearizability.search.state_table_cache import get_state_table
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.models import Model
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.dfs import DepthFirst
+    from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 
-STEPS_INTERPRETED = 100_000  # about a second, after which loading the compiled loops pays off
+MAX_INTERPRETED_STEPS = 100_000  # about a second, after which loading the compiled loops pays off
 
 
-def decide(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute | None) -> Decision:
-    """Return the decision of a search that is interpreted for a short while, then compiled if numba is installed.
+def decide(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
+    """Search interpreted for a short while, then compiled if numba is installed, and return the decision.
 
-    `refute` looks for a quick refutation without a search of the whole.
+    `precheck` tries to reject the history quickly, without searching all of it.
     """
-    if not loops.compiled:
-        allowance = meter.part(steps=meter.at_most(STEPS_INTERPRETED))
-        found = _searched(history, model, allowance, loops, refute)
-        within = meter.spend(allowance.steps) and meter.read_clock()
-        if found.answer is not Answer.EXHAUSTED or not within:
-            return found
-        loops = loops_for(len(history), load=meter.may_compile or not meter.is_late)
-    return _searched(history, model, meter, loops if meter.may_compile or loops.has_search else interpreted(), refute)
+    if not backend.compiled:
+        limited_meter = meter.part(steps=meter.at_most(MAX_INTERPRETED_STEPS))
+        decision = _run_search(history, model, limited_meter, backend, precheck)
+        has_budget = meter.spend(limited_meter.steps) and meter.read_clock()
+        if decision.answer is not Answer.OUT_OF_BUDGET or not has_budget:
+            return decision
+        backend = select_backend(len(history), load=meter.may_compile or not meter.is_late)
+    if not (meter.may_compile or is_search_ready(backend)):
+        backend = get_python_backend()
+    return _run_search(history, model, meter, backend, precheck)
 
 
-def _searched(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute | None) -> Decision:
+def _run_search(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
+    """Search the whole history on one backend, and return the decision."""
     try:
-        frontier = _frontier(history, model, meter, loops, refute)
-    except NoRoomError as error:
+        search = _create_search(history, model, meter, backend, precheck)
+    except MemoryBudgetError as error:
         meter.spend(0, error.size)
         progress = f"0 of {len(history.columns.events)} events, whose layout alone needs {error.size} bytes"
-        return Decision(Answer.EXHAUSTED, "search", progress=progress)
-    return frontier.decide(meter)
+        return Decision(Answer.OUT_OF_BUDGET, "search", progress=progress)
+    return search.decide(meter)
 
 
-def of_texts_by_key(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute) -> Frontier | None:
-    """Return one search for all keys of a history if its states are texts and there is room, or None."""
+def create_string_search(
+    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck
+) -> FrontierSearch | None:
+    """Return one search for all keys, or None if the states are not strings or the memory budget is too small."""
     try:
-        require_room(BYTES_OF_A_KIND * len(history), meter.bytes_left)
-        texts = TextStates.of(history, model, loops)
-        if texts is None:
+        require_memory(BYTES_PER_KIND * len(history), meter.bytes_left)
+        strings = StringStates.for_history(history, model, backend)
+        if strings is None:
             return None
-        return Frontier(history.columns, texts, loops, by_key=True, refute=refute, most_bytes=meter.bytes_left)
-    except NoRoomError:  # other engines may need less
+        return FrontierSearch(
+            history.columns, strings, backend, by_key=True, precheck=precheck, max_bytes=meter.bytes_left
+        )
+    except MemoryBudgetError:  # other engines may need less
         return None
 
 
-def of_whole(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute) -> Frontier | None:
-    """Return the search of a whole history, or None without room."""
+def try_create_search(
+    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck
+) -> FrontierSearch | None:
+    """Return a search of the whole history, or None if the memory budget is too small."""
     try:
-        return _frontier(history, model, meter, loops, refute)
-    except NoRoomError:
+        return _create_search(history, model, meter, backend, precheck)
+    except MemoryBudgetError:
         return None
 
 
-def _frontier(history: History, model: Model, meter: Meter, loops: Loops, refute: Refute | None) -> Frontier:
-    """Return the search of a whole history. Raises NoRoomError."""
-    columns, most_bytes = history.columns, meter.bytes_left
-    require_room(BYTES_OF_A_KIND * len(columns.kinds), most_bytes)
-    vectors = VectorStates.of(columns, model, loops) if loops.compiled else None  # interpreted, a table is faster
-    graph = vectors or TextStates.of(history, model, loops) or graph_for(history, model, loops)
+def _create_search(
+    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None
+) -> FrontierSearch:
+    """Return a search of the whole history, with the fastest representation of states. Raises MemoryBudgetError."""
+    columns, max_bytes = history.columns, meter.bytes_left
+    require_memory(BYTES_PER_KIND * len(columns.kinds), max_bytes)
+    vectors = (
+        VectorStates.for_history(columns, model, backend) if backend.compiled else None
+    )  # interpreted, a table is faster
+    source = vectors or StringStates.for_history(history, model, backend) or get_state_table(history, model, backend)
 
-    def deep() -> "DepthFirst":
-        from splitbrain.checkers.linearizability.search.dfs import DepthFirst
+    def create_dfs() -> "DepthFirstSearch":
+        from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 
-        return DepthFirst(history, model, vectors)
+        return DepthFirstSearch(history, model, vectors)
 
-    return Frontier(columns, graph, loops, deep=deep, refute=refute, most_bytes=most_bytes)
+    return FrontierSearch(columns, source, backend, create_dfs=create_dfs, precheck=precheck, max_bytes=max_bytes)

@@ -1,6 +1,6 @@
-"""State graphs that are kept between checks, so that histories of the same model share them.
+"""Cache state tables between checks, so that histories of the same model share them.
 
-A search writes to its graph, so that each thread has graphs of its own. Nothing else is kept between checks.
+A search writes to its table, so each thread has a separate cache. Nothing else is kept between checks.
 """
 
 import threading
@@ -8,39 +8,39 @@ from functools import lru_cache
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.values import exact_key
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.linearizability.search.state_table import StateGraph
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.linearizability.search.state_table import StateTable
 from splitbrain.checkers.models import Model
 
-MOST_SHARED = 20_000  # kinds and states above which a graph is not kept
+MAX_CACHED_SIZE = 20_000  # kinds plus states
 
 
-def graph_for(history: History, model: Model, loops: Loops) -> StateGraph:
-    """Return the graph for a search of this history, shared with other histories of the model if possible."""
-    if model.normalizer is not None or len(history.columns.kinds) > MOST_SHARED:
-        return StateGraph(model, loops, history)
+def get_state_table(history: History, model: Model, backend: Backend) -> StateTable:
+    """Return the state table for a search of this history, shared with other histories of the model if possible."""
+    if model.normalizer is not None or len(history.columns.kinds) > MAX_CACHED_SIZE:
+        return StateTable(model, backend, history)
     initial = exact_key(model.initial)
-    shared = _kept.graph(model, initial, loops)
-    if len(shared.kinds) + len(shared.states) > MOST_SHARED:
-        forget()
-    return _kept.graph(model, initial, loops)
+    shared = _cache.table(model, initial, backend)
+    if len(shared.kinds) + len(shared.states) > MAX_CACHED_SIZE:
+        clear_cache()
+    return _cache.table(model, initial, backend)
 
 
-def forget() -> None:
-    """Drop all graphs of this thread."""
-    _kept.graph.cache_clear()
+def clear_cache() -> None:
+    """Drop all cached tables of this thread."""
+    _cache.table.cache_clear()
 
 
-def _explored(model: Model, initial: object, loops: Loops) -> StateGraph:
-    """Return an empty graph. `initial` distinguishes models that are equal but begin with 1 and with 1.0."""
-    return StateGraph(model, loops)
+def _create_table(model: Model, initial: object, backend: Backend) -> StateTable:
+    """Return an empty table. `initial` is part of the cache key: it tells a model that starts at 1 from one at 1.0."""
+    return StateTable(model, backend)
 
 
-class _Kept(threading.local):
-    """The graphs of one thread."""
+class _ThreadCache(threading.local):
+    """The cached tables of one thread."""
 
     def __init__(self) -> None:
-        self.graph = lru_cache(maxsize=16)(_explored)
+        self.table = lru_cache(maxsize=16)(_create_table)
 
 
-_kept = _Kept()
+_cache = _ThreadCache()

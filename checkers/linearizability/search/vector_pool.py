@@ -1,38 +1,43 @@
-"""The memory of a set of vectors (`kernels.vector_set`), which doubles when it is full."""
+"""The memory of a hash set of vectors (`kernels.vector_set`), which doubles when it is full."""
 
 from collections.abc import Sequence
 
 from splitbrain.checkers.budget import between_passes
-from splitbrain.checkers.jit.backend import Loops
+from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 
-LEAST_WORDS, WORDS_AT_ONCE = 1 << 11, 1 << 18
+MIN_WORDS, COPY_CHUNK_WORDS = 1 << 11, 1 << 18
 
 
-class Pool:
-    def __init__(self, first: Sequence[int], loops: Loops) -> None:
-        """Begin with one vector, whose name is FIRST."""
-        self._loops = loops
-        self.words = loops.array([FIRST + len(first) - LINK, 0, 0, len(first), 0, len(first), *first])
-        self._move(max(LEAST_WORDS, 8 << len(first).bit_length()))
+class VectorPool:
+    def __init__(self, first: Sequence[int], backend: Backend) -> None:
+        """Create a set that holds the vector `first`, at offset FIRST."""
+        self._backend = backend
+        self.words = backend.array([FIRST + len(first) - LINK, 0, 0, len(first), 0, len(first), *first])
+        self._resize(max(MIN_WORDS, 8 << len(first).bit_length()))
 
     @property
     def bytes(self) -> int:
-        return len(self.words) * self._loops.word_bytes
+        return len(self.words) * self._backend.word_bytes
 
     @property
     def is_full(self) -> bool:
         return not vector_set.has_space(self.words)
 
     def grow(self) -> None:
-        self._move(2 * len(self.words))
+        self._resize(2 * len(self.words))
 
-    def vector(self, name: int) -> list[int]:
-        return self._loops.listed(self.words[name : name + self.words[name + LENGTH]])
+    def get_vector(self, offset: int) -> list[int]:
+        return self._backend.to_list(self.words[offset : offset + self.words[offset + LENGTH]])
 
-    def _move(self, size: int) -> None:
-        larger, move, vector = self._loops.filled(size, 0), self._loops.lean(vector_set.move), FIRST
-        while (vector := move(self.words, larger, vector, WORDS_AT_ONCE)) < self.words[DRAFT]:
-            between_passes(WORDS_AT_ONCE)
+    def _resize(self, size: int) -> None:
+        """Rehash all vectors into a new array of that size, checking the time budget between chunks."""
+        larger, rehash, vector = (
+            self._backend.filled(size, 0),
+            self._backend.compile_inline(vector_set.rehash_vectors),
+            FIRST,
+        )
+        while (vector := rehash(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
+            between_passes(COPY_CHUNK_WORDS)
         self.words = larger

@@ -8,7 +8,7 @@ return leads to the barrier of the next call, and that to its own transaction an
 from typing import NamedTuple
 
 from splitbrain.checkers.budget import paced
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, PROCESS, RW, Dependencies, Table
 
 KINDS_OF_PAIRS = 18  # of cycles of two: ww, wr or rw each way, on one key or two

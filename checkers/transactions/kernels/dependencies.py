@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 
 WRITE, READ, UNANSWERED = range(3)
 WW, WR, RW, PROCESS, REALTIME, FREE = range(6)

@@ -5,7 +5,7 @@ A schedule has t where transaction t takes its snapshot, and ~t where it commits
 
 from splitbrain.checkers.budget import paced
 from splitbrain.checkers.history.columnar.events import FAIL, OK
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
+from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, READ, WRITE, Table
 
 

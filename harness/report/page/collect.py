@@ -210,7 +210,7 @@ def _counterexample(
 
 
 def _found(result: Result) -> _Example | None:
-    return result.anomaly if result.violation is None else explained.counterexample(result.violation)
+    return result.anomaly if result.violation is None else explained.serialize_violation(result.violation)
 
 
 def _checked(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Operation, check, models
-from splitbrain.checkers.anomalies.find_all import find_all_violations
+from splitbrain.checkers.all_violations import find_all_violations
+from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.violated_rule import broken_rule
 from support.sweeps import sweep
 
 KEYS, END_MS, CUT_MS, HEAL_MS, RESTART_MS = 4, 5000, 500, 2000, 4200
@@ -66,7 +66,7 @@ def simulate_store(seed, model, lag, loss):
 def find_rules(ops, model):
     violations, is_complete = find_all_violations(check(ops, model), Meter(Budget()), FAULT_TIMES)
     assert is_complete
-    return {broken_rule(violation).rule for violation in violations}
+    return {find_violated_rule(violation).rule for violation in violations}
 
 
 SEEDS = sweep(range(6), few=1)

@@ -10,8 +10,8 @@ from splitbrain.checkers import Event, History, check, models
 from splitbrain.checkers.history.columnar.operations import outlined
 from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
-from splitbrain.checkers.linearizability.dispatch import relevant
-from splitbrain.checkers.linearizability.witness import replay, replays_in_columns
+from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.fuzz import made
 
 
@@ -54,11 +54,11 @@ def test_each_key_gets_its_own_operations_and_events():
 
 
 def test_both_replays_accept_the_same_orders(loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.loops_for", lambda _: loops)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.select_backend", lambda _: loops)
     answers = set()
     for seed in range(300):
         random, (history, model) = Random(seed), recorded(seed)
-        places = relevant(history, model)
+        places = find_relevant_indexes(history, model)
         assert list(history.at(places)) == [one for one in history if model.is_relevant(one)], seed
         if seed % 3 == 0:
             assert history.columns.kinds  # which are then replayed instead
@@ -66,7 +66,10 @@ def test_both_replays_accept_the_same_orders(loops, monkeypatch):
             order = [place for place in places for _ in range(random.choices((0, 1, 2), (2, 20, 1))[0])]
             order.sort(key=lambda place: place + 3 * random.random())
             answers.add(is_right := replay(history.at(order), history.at(places), model) is None)
-            assert replays_in_columns(Decision(Answer.LINEARIZED, "", order=order), history, places, model) == is_right
+            assert (
+                is_valid_columnar_witness(Decision(Answer.LINEARIZABLE, "", order=order), history, places, model)
+                == is_right
+            )
     assert answers == {True, False}
 
 

@@ -20,7 +20,7 @@ from splitbrain.checkers import (
     models,
 )
 from splitbrain.checkers.history.values import FALSE, TRUE, exact_key, freeze
-from splitbrain.checkers.linearizability.counterexample.find import PREFIX_SEARCHED
+from splitbrain.checkers.linearizability.counterexample.prefix import MAX_BISECTED_OPERATIONS
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 ENGINES = ("auto", "search", "reference")
@@ -275,7 +275,7 @@ def test_a_counter_takes_whole_numbers() -> None:
 
 @pytest.mark.parametrize(("amount", "total"), [(1.0, None), ("1", None), (None, 1)])
 def test_a_long_history_does_not_blame_a_read_for_a_malformed_addition(amount: object, total: int | None) -> None:
-    before = [op("read", 2 * n, 2 * n + 1, result=0) for n in range(PREFIX_SEARCHED)]
+    before = [op("read", 2 * n, 2 * n + 1, result=0) for n in range(MAX_BISECTED_OPERATIONS)]
     now = 2 * len(before)
     last = [op("add", now, now + 3, value=amount, result=total), op("read", now + 1, now + 2, result=1)]
     with pytest.raises(ModelError, match="a counter adds whole numbers"):

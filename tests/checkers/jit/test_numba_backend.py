@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import compiled
+from splitbrain.checkers.jit.loader import load_numba_backend
 
 
 def double(number):
@@ -19,7 +19,7 @@ def double(number):
 
 def test_loops_are_compiled_all_the_same(monkeypatch):
     numba = pytest.importorskip("numba")
-    from splitbrain.checkers.jit.numba_backend import _cached
+    from splitbrain.checkers.jit.numba_backend import jit_with_cache
 
     def refuse(locator):
         raise PermissionError
@@ -27,7 +27,7 @@ def test_loops_are_compiled_all_the_same(monkeypatch):
     monkeypatch.setattr("numba.core.caching._CacheLocator.ensure_cache_path", refuse)
     with pytest.raises(RuntimeError, match="no locator"):
         numba.njit(cache=True)(double)
-    assert _cached(double)(21) == 42
+    assert jit_with_cache(double)(21) == 42
 
 
 def test_the_search_is_interpreted_if_the_compiler_is_switched_off():
@@ -42,7 +42,9 @@ assert check([Operation(f="acquire", call_time=0, return_time=1)], "mutex", engi
 
 def test_a_short_history_does_not_wait_for_the_compiler(monkeypatch):
     pytest.importorskip("numba")
-    monkeypatch.setattr("splitbrain.checkers.jit.numba_backend.Compiled.has_search", False)
+    monkeypatch.setattr(
+        "splitbrain.checkers.linearizability.search.kernels.compiled.FlatMemory.is_ready", lambda: False
+    )
     failed = [Operation(f="write", value=5, status="fail", call_time=n, return_time=n) for n in range(10)]
     result = check([*failed, Operation(f="read", call_time=20, return_time=21)], "cas-register")
     assert (result.verdict, result.engine) == ("valid", "walk")
@@ -54,7 +56,7 @@ def slow_compiler(monkeypatch):
     numba = pytest.importorskip("numba")
     from numba.core import event
 
-    assert compiled() is not None
+    assert load_numba_backend() is not None
     uncompiled, compilations = numba.njit(double), event.RecordingListener()
 
     def compiling(items):

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.checkers import History, Operation, check, models
 from splitbrain.checkers.linearizability import batch
 from splitbrain.checkers.linearizability.decision import Answer, Decision
-from splitbrain.checkers.linearizability.witness import replay, replays_in_columns
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.checker_oracle import keyed_text_history
 
 pytest.importorskip("numba", reason="only the compiled search takes all keys at once")
@@ -32,7 +32,7 @@ def test_results_are_the_same(all_keys, monkeypatch):
     for seed in range(200):
         history = keyed_text_history(Random(seed), 14)
         with monkeypatch.context() as patch:
-            patch.setattr(batch, "FEWEST_KEYS", 1)
+            patch.setattr(batch, "MIN_BATCH_KEYS", 1)
             together = check(history, "kv", all_keys=all_keys)
         if is_deferred(together):
             verdicts.add(together.verdict)
@@ -52,8 +52,8 @@ def test_an_order_replays_by_key_only_if_that_of_each_key_does():
             replay([one for one in history.at(order) if one in part.operations], part.operations, model)
             for part in history.by_key()
         )
-        claim = Decision(Answer.LINEARIZED, "", order=order)
-        assert replays_in_columns(claim, history, places, model, by_key=True) == is_right, seed
+        claim = Decision(Answer.LINEARIZABLE, "", order=order)
+        assert is_valid_columnar_witness(claim, history, places, model, by_key=True) == is_right, seed
         answers.add(is_right)
     assert answers == {True, False}
 

@@ -30,7 +30,7 @@ def test_every_verdict_is_as_expected_and_comes_with_its_proof(corpus: Path) -> 
                 assert replay(part.witness, part.relevant, model) is None, name
             if part.violation is not None:
                 window, judge = part.violation.window, part.violation.judge
-                assert search(window, judge, Meter(Budget())).answer is Answer.REFUTED, name
+                assert search(window, judge, Meter(Budget())).answer is Answer.NOT_LINEARIZABLE, name
 
 
 def test_the_widest_history_is_valid(corpus: Path) -> None:

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.backend import Loops
+from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.register.zones import columns_of, solve
+from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
 from splitbrain.checkers.linearizability.search.kernels import frontier, per_key, string_trie, witness
-from splitbrain.checkers.linearizability.search.scheduler import Frontier
-from splitbrain.checkers.linearizability.search.state_table import StateGraph
+from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.state_table import StateTable
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets, register_history, text_history, versioned_history
 from support.fuzz import OBJECTS, judged, wrong
@@ -38,8 +38,8 @@ def test_an_engine_agrees_with_brute_force(engine: str, random: Random, size: in
     history, model = register_history(random, size, unique=unique), models.cas_register(0)
     operations = relevant(history, model)
     decision = decide(history, model, engine, Meter(Budget()))
-    assert (decision.answer is Answer.LINEARIZED) == by_subsets(operations, model)
-    if decision.answer is Answer.LINEARIZED:
+    assert (decision.answer is Answer.LINEARIZABLE) == by_subsets(operations, model)
+    if decision.answer is Answer.LINEARIZABLE:
         order = [history.operations[place] for place in decision.order]
         assert replay(order, operations, model) is None
 
@@ -64,34 +64,34 @@ def test_what_check_says_is_true_and_proved(made: Callable[[Random, int], Histor
 
 
 @pytest.mark.slow
-def test_the_search_on_many_histories(loops: Loops) -> None:
+def test_the_search_on_many_histories(loops: Backend) -> None:
     model = models.cas_register(0)
-    graph = StateGraph(model, loops)
+    graph = StateTable(model, loops)
     for seed in range(2000):
         random = Random(seed)
         history = register_history(random, random.randint(1, 8))
         operations = History(relevant(history, model), "h")
-        found = Frontier(operations.columns, graph, loops).decide(Meter(Budget()))
+        found = FrontierSearch(operations.columns, graph, loops).decide(Meter(Budget()))
         assert found is not None
-        assert (found.answer is Answer.LINEARIZED) == by_subsets(history.operations, model), seed
-        if found.answer is Answer.LINEARIZED:
+        assert (found.answer is Answer.LINEARIZABLE) == by_subsets(history.operations, model), seed
+        if found.answer is Answer.LINEARIZABLE:
             order = [operations.operations[place] for place in found.order]
             assert replay(order, operations.operations, model) is None, seed
 
 
 @pytest.mark.slow
-def test_the_register_engine_on_many_histories(loops: Loops) -> None:
+def test_the_register_engine_on_many_histories(loops: Backend) -> None:
     model, applied = models.cas_register(0), 0
     for seed in range(3000):
         random = Random(seed)
         history = register_history(random, random.randint(1, 8), unique=True, blind_cas=False)
         operations = relevant(history, model)
-        columns = columns_of(operations, 0, loops)
+        columns = build_columns(operations, 0, loops)
         assert columns is not None
         if isinstance(columns, int):
             assert not by_subsets([operations[columns]], model), seed
             continue
-        answer = solve(columns[0], loops)
+        answer = check_zones(columns[0], loops)
         applied += answer.applies
         if answer.applies:
             assert (answer.witness is not None) == by_subsets(operations, model), seed
@@ -112,7 +112,7 @@ def test_every_model_is_judged_as_brute_force_would(name: str, random: Random, s
     operations = relevant(history, model)
     for engine in ("search", "auto"):
         decision = decide(history, model, engine, Meter(Budget()))
-        assert (decision.answer is Answer.LINEARIZED) == by_subsets(operations, model)
+        assert (decision.answer is Answer.LINEARIZABLE) == by_subsets(operations, model)
 
 
 def random_history(random: Random, size: int, names: list[str]) -> History:
@@ -185,12 +185,12 @@ def test_the_fuzz_test_would_find_a_wrong_decision() -> None:
     assert wrong(said, history, operations, models.cas_register(0), not truth).startswith("the ")
 
 
-def test_the_machine_code_is_made_anew_when_any_loop_has_changed() -> None:
+def test_the_machine_code_is_rebuilt_when_any_kernel_has_changed() -> None:
     pytest.importorskip("numba", reason="it is numba that keeps the machine code")
-    from splitbrain.checkers.jit.numba_backend import SEARCH, Compiled
+    from splitbrain.checkers.linearizability.search.kernels.compiled import KERNELS, MODULES
 
     assert {module.__name__ for module in (frontier, per_key, string_trie, witness)} < {
-        module.__name__ for module in SEARCH
+        module.__name__ for module in MODULES
     }
-    newest = max((str(module.__file__) for module in SEARCH), key=os.path.getmtime)
-    assert Compiled.search["run_in"].py_func.__code__.co_filename == newest  # type: ignore[attr-defined]
+    newest = max((str(module.__file__) for module in MODULES), key=os.path.getmtime)
+    assert KERNELS["search_flat"].py_func.__code__.co_filename == newest  # type: ignore[attr-defined]

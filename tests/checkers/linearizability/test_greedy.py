@@ -6,8 +6,8 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import interpreted
-from splitbrain.checkers.linearizability.greedy import Crowd
+from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.linearizability.greedy import GreedyLinearizer
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import register_history
 from support.generated_histories import register_history as busy_register
@@ -17,14 +17,14 @@ MODEL = models.cas_register(0)
 
 def test_every_order_that_is_found_is_a_linearization():
     histories = [register_history(Random(seed), 10) for seed in range(1000)]
-    found = [(order, one) for one in histories if (order := Crowd(MODEL, Meter(Budget())).order(one))]
+    found = [(order, one) for one in histories if (order := GreedyLinearizer(MODEL, Meter(Budget())).linearize(one))]
     assert len(found) > 100
     assert not any(replay(order, [*filter(MODEL.is_relevant, history)], MODEL) for order, history in found)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_crowd_needs_no_compiled_search(seed, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.loops_for", lambda *_: interpreted())
+    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.select_backend", lambda *_: get_python_backend())
     random, held, operations = Random(seed), 0, []
     for moment in range(600):
         f, new = random.choice(["read", "read", "write", "write", "cas"]), random.randrange(5)

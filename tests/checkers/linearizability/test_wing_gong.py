@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
-from splitbrain.checkers.linearizability.wing_gong import precedence, search
+from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_permutations, by_subsets, register_history
 
@@ -37,8 +37,7 @@ def test_the_sweep_is_the_transitive_reduction(random: Random, size: int) -> Non
         for b, second in enumerate(operations)
         if first.return_rank < second.call_rank
     )
-    graph = precedence(operations)
-    assert graph is not None
+    graph = build_precedence_graph(operations, Meter(Budget()))
     assert nx.utils.graphs_equal(graph, nx.transitive_reduction(closure))
 
 
@@ -49,8 +48,8 @@ def test_the_reference_agrees_with_brute_force_and_its_witness_replays(name: str
     history, model = register_history(random, size), models.get(name, 0)
     operations = [operation for operation in history if model.is_relevant(operation)]
     found = search(operations, model, Meter(Budget()))
-    assert (found.answer is Answer.LINEARIZED) == by_subsets(history.operations, model)
-    if found.answer is Answer.LINEARIZED:
+    assert (found.answer is Answer.LINEARIZABLE) == by_subsets(history.operations, model)
+    if found.answer is Answer.LINEARIZABLE:
         assert replay([operations[node] for node in found.order], operations, model) is None
 
 

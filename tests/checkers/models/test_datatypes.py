@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Operation, Verdict, check, models
-from splitbrain.checkers.jit.loader import interpreted
-from splitbrain.checkers.linearizability.search.state_table import StateGraph
+from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.linearizability.search.state_table import StateTable
 
 
 def sequence(*steps: tuple[str, object, object]) -> list[Operation]:
@@ -68,13 +68,11 @@ def test_a_read_of_a_nondeterministic_model_rules_states_out(engine: str, reads:
     assert check([flip, *seen, other], coin, engine=engine).verdict is Verdict.INVALID
 
 
-def test_the_explored_states_can_be_seen_as_a_graph() -> None:
-    graph = StateGraph(models.get("mutex"), interpreted())
-    acquire, release = sequence(("acquire", None, None), ("release", None, None))
-    first, second = graph.kinds_of(History([acquire, release], "h").columns)
-    held = graph.step(first, 0)
-    assert graph.step(second, held) == 0
-    shown = graph.digraph()
-    state = shown.nodes(data="state")
-    edges = [(state[one], state[other], data["operation"].f) for one, other, data in shown.edges(data=True)]
-    assert edges == [(False, True, "acquire"), (True, False, "release")]
+def test_the_state_table_numbers_states_and_memoizes_transitions() -> None:
+    table = StateTable(models.get("mutex"), get_python_backend())
+    acquire, release = table.register_kinds(
+        History(sequence(("acquire", None, None), ("release", None, None)), "h").columns
+    )
+    held = table.step(acquire, 0)
+    assert (table.step(release, held), table.step(acquire, 0)) == (0, held)
+    assert (table.states, len(table.table)) == ([False, True], 2)

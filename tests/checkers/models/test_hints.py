@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import ILLEGAL, History, Model, Operation, models
 from splitbrain.checkers.budget import Budget, Meter
-from splitbrain.checkers.linearizability.counterexample.minimize import by_value
-from splitbrain.checkers.linearizability.cuts import beginning_at, starts
+from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
+from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.decision import Answer
-from splitbrain.checkers.linearizability.search.dfs import DepthFirst
+from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets
 
@@ -112,9 +112,9 @@ def holds(history: History, model: Model) -> bool:
 def test_what_a_copy_made_is_linearizable_and_the_deep_search_finds_it(name: str) -> None:
     for history, model, _ in histories(name):
         assert holds(history, model)
-        found = DepthFirst(history, model).go(10**6, Meter(Budget()))
+        found = DepthFirstSearch(history, model).resume(10**6, Meter(Budget()))
         assert found is not None
-        assert found.answer is Answer.LINEARIZED
+        assert found.answer is Answer.LINEARIZABLE
         assert replay([history.operations[place] for place in found.order], history.operations, model) is None
 
 
@@ -123,10 +123,10 @@ def test_the_deep_search_agrees_with_brute_force_on_what_is_spoiled(name: str) -
     refuted = 0
     for history, model, random in histories(name):
         spoiled = spoil(history, random)
-        found = DepthFirst(spoiled, model).go(10**6, Meter(Budget()))
+        found = DepthFirstSearch(spoiled, model).resume(10**6, Meter(Budget()))
         assert found is not None
-        assert (found.answer is Answer.LINEARIZED) == holds(spoiled, model)
-        refuted += found.answer is Answer.REFUTED
+        assert (found.answer is Answer.LINEARIZABLE) == holds(spoiled, model)
+        refuted += found.answer is Answer.NOT_LINEARIZABLE
     assert refuted > ROUNDS // 20
 
 
@@ -176,7 +176,7 @@ def test_what_is_called_impossible_is_in_no_linearizable_history(name: str) -> N
 def test_without_whole_values_a_linearizable_history_stays_so(name: str) -> None:
     for history, model, random in histories(name):
         assert model.values_of is not None
-        groups = by_value(history, model.values_of)
+        groups = group_by_value(history, model.values_of)
         gone = {place for group in random.sample(groups, random.randint(0, len(groups))) for place in group}
         assert holds(history.part([place for place in range(len(history)) if place not in gone]), model)
 
@@ -197,8 +197,8 @@ def test_each_aspect_of_a_linearizable_history_is_linearizable(name: str) -> Non
 def test_a_linearizable_history_stays_so_from_a_blind_write_on(name: str) -> None:
     cut = 0
     for history, model, _ in histories(name):
-        for start in starts(history, history.operations[-1], model):
-            part = beginning_at(history, start, model)
+        for start in find_cut_points(history, history.operations[-1], model):
+            part = cut_at(history, start, model)
             cut += len(part) < len(history)
             assert holds(part, model)
     assert cut > ROUNDS // 4

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, check, models
-from splitbrain.checkers.anomalies.lost_transaction_writes import find_lost_writes
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
+from splitbrain.checkers.lost_transaction_writes import find_lost_writes
 from splitbrain.checkers.svg.document import svg
 from support.check_command import run
 from support.checker_oracle import register_history
@@ -118,9 +118,9 @@ def test_a_mistyped_reply_among_well_typed_ones_is_corrupt(case, keys, step, eng
     assert result.verdict == "invalid"
     assert json.dumps(ZEROS) in result.reason
     assert svg(result.violation or result.anomaly)
-    assert msgspec.json.encode(result.anomaly or counterexample(result.violation))
+    assert msgspec.json.encode(result.anomaly or serialize_violation(result.violation))
     if violation := result.violation:
-        assert search(violation.window, violation.judge, Meter(Budget())).answer is Answer.REFUTED
+        assert search(violation.window, violation.judge, Meter(Budget())).answer is Answer.NOT_LINEARIZABLE
 
 
 @each_case

@@ -18,8 +18,8 @@ from splitbrain.checkers import (
     unfinished,
 )
 from splitbrain.checkers.budget import Budget, Meter
-from splitbrain.checkers.linearizability.counterexample.find import shortest
-from splitbrain.checkers.linearizability.counterexample.minimize import Refuter
+from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
+from splitbrain.checkers.linearizability.counterexample.prefix import find_shortest_failing_prefix
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal
 from splitbrain.checkers.models.validation import BuiltInStep, guarded
@@ -174,9 +174,9 @@ def test_the_architecture_keeps_the_guard_in_one_place() -> None:
 def test_engines_that_contradict_each_other_end_in_no_crash() -> None:
     """As where the effort does not last, or a model breaks its word: what one engine refuted, no other does."""
     history = History.of_operations([op("a", 0, 1), op("b", 2, 3)])
-    refuted = Refuter(Model("all", 0, lambda state, _: state), Meter(Budget()), 1000)
-    said = Decision(Answer.REFUTED, "search")
-    assert [shortest(history, place, said, refuted)[0] for place in (0, 1)] == [1, 1]
+    refuted = Oracle(Model("all", 0, lambda state, _: state), Meter(Budget()), 1000)
+    said = Decision(Answer.NOT_LINEARIZABLE, "search")
+    assert [find_shortest_failing_prefix(history, place, said, refuted)[0] for place in (0, 1)] == [1, 1]
 
 
 @pytest.mark.parametrize("name", models.MODELS)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import interpreted
+from splitbrain.checkers.jit.loader import get_python_backend
 from splitbrain.checkers.svg.document import svg
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.levels import LEVELS, level_named
@@ -180,7 +180,7 @@ def test_a_history_in_which_nothing_succeeded_proves_nothing():
     ],
 )
 def test_a_wrong_order_does_not_replay(level, lines):
-    graph = LevelGraph(Transactions(history(*lines), True, interpreted(), Meter(Budget())), level_named(level))
+    graph = LevelGraph(Transactions(history(*lines), True, get_python_backend(), Meter(Budget())), level_named(level))
     graph.replayed()
     graph.order.reverse()
     with pytest.raises(AssertionError, match="does not replay"):

@@ -11,7 +11,7 @@ from splitbrain.checkers import Budget, Event, History, HistoryError, ModelError
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.lazy_json import TextTable
-from splitbrain.checkers.jit.loader import compiled, interpreted
+from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.transactions import table
 from splitbrain.checkers.transactions.check import check_isolation
 from support.isolation_oracle import compare, recorded
@@ -77,16 +77,16 @@ def test_texts_mean_what_objects_mean(asked, answered, is_scanned, tmp_path):
     path = file_with(asked, answered, tmp_path)
     of_texts = formats.read(path)
     assert isinstance(of_texts.operations.recording.table, TextTable)
-    assert (table._scanned(of_texts, compiled()) is not None) == is_scanned
+    assert (table._scanned(of_texts, load_numba_backend()) is not None) == is_scanned
     of_objects = History.of_events(msgspec.json.Decoder(Event).decode_lines(path.read_bytes()), str(path))
-    assert answer(of_texts, compiled()) == answer(of_objects, interpreted())
+    assert answer(of_texts, load_numba_backend()) == answer(of_objects, get_python_backend())
 
 
 def test_limits_hold_for_texts_too(tmp_path):
     with pytest.raises(HistoryError, match="deep"):
-        answer(formats.read(file_with("[" * 1500 + "]" * 1500, None, tmp_path)), compiled())
+        answer(formats.read(file_with("[" * 1500 + "]" * 1500, None, tmp_path)), load_numba_backend())
 
 
 @pytest.mark.parametrize("model", ["list-append", "rw-register"])
 def test_compiled_loops_agree_with_brute_force(model):
-    assert sum(len(compare(seed, model, compiled())) for seed in range(1000, 1150)) > 150
+    assert sum(len(compare(seed, model, load_numba_backend())) for seed in range(1000, 1150)) > 150

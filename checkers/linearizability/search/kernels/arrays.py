@@ -1,35 +1,38 @@
-"""The named arrays of a search: one value for each kind, operation, event, key, class, slot or configuration.
+"""The arrays and scalars that hold the state of a frontier search.
 
-Interpreted, a search is a `Search` whose arrays are lists. Compiled, it is a named tuple with the same fields, whose
-arrays are parts of a flat one (`checkers.linearizability.search.kernels.flat_memory`).
+When interpreted, a search is a `Search` whose arrays are lists. When compiled, it is a named tuple with the same
+fields, whose arrays are slices of one flat array (see `flat_memory`).
+
+Equivalent operations (same function, arguments and outcome) are of one *kind*. The indeterminate operations of one kind
+form a *crash class*. A pending operation occupies a *slot*, which is its bit in the masks.
 """
 
 from dataclasses import dataclass, fields
 from operator import mul
 from typing import Any, NamedTuple
 
-Integers = Any  # a list of integers, or a numpy array of machine words
+from splitbrain.checkers.jit.backend import Integers
 
 CONFIGURATION_WORDS = 8  # of one configuration, beside one for each class of crashed operations
 SLOT_BITS = 62  # slots in each word of a mask
 TRIE_WORDS = 4  # of one node
-CELL_WORDS = 2  # of one cell of the table: what it is of, and the next state
+CELL_WORDS = 2  # of one cell of the transition table: its key and the next state
 
 
 class Sizes(NamedTuple):
-    """The sizes of the arrays, which are also the first registers."""
+    """The sizes of the arrays, which are also the first scalars."""
 
     kinds: int
     operations: int
     all_events: int
     keys: int
-    most_classes: int
+    max_classes: int
     slots: int
     capacity: int  # configurations
 
 
 @dataclass(slots=True, init=False, repr=False, eq=False)
-class Registers:
+class Scalars:
     """The scalars of a search, initially zero."""
 
     # sizes, as in `Sizes`
@@ -37,17 +40,17 @@ class Registers:
     operations: int
     all_events: int
     keys: int
-    most_classes: int
+    max_classes: int
     slots: int
     capacity: int
     # constants
-    vectors: int  # whether states are vectors, which programs compute
-    texts: int  # whether states are nodes of the trie
-    initial_text: int  # where it begins in the blob
-    initial_text_end: int
-    # room for states, which grows
+    has_vector_states: int  # whether states are vectors, computed by bytecode
+    has_string_states: int  # whether states are nodes of the trie
+    initial_string: int  # its offset in the blob
+    initial_string_end: int
+    # the capacity for states, which grows
     table_cells: int
-    trie_room: int  # nodes
+    trie_capacity: int  # nodes
     # the current key
     key: int
     key_begun: int  # whether its first pass has begun
@@ -55,14 +58,14 @@ class Registers:
     initial: int  # its initial state
     event_count: int  # relevant ones
     class_count: int  # of crashed operations
-    most_open: int
+    max_pending: int
     mask_words: int
     # the current pass
     pass_begun: int
     event: int  # the next one
-    width: int  # most configurations kept after a return; 0 for all
-    cut: int  # whether any were dropped
-    widest: int  # most configurations that were kept
+    width: int  # the beam width: how many configurations are kept after a return; 0 for all
+    was_trimmed: int  # whether the beam dropped any configuration
+    max_frontier_size: int
     frontier_size: int
     configuration_count: int
     generation: int  # of the buckets, which are empty if theirs is older
@@ -74,28 +77,28 @@ class Registers:
     expanded: int  # how many of the worklist were expanded
     worklist_size: int
     survivor_count: int
-    sparing: int  # whether crashed operations are avoided while anything else helps
-    thrifty: int  # whether a narrow pass prefers configurations that have overwrites left
+    avoids_crashed: int  # whether indeterminate operations are tried only if nothing else yields a survivor
+    saves_writes: int  # whether a beam pass prefers configurations that have overwrites left
     # limits, and the cell of the table that is missing
     steps: int
     step_limit: int  # steps at which to pause and check the budget
     pass_limit: int  # steps at which the pass is over
-    wanted_kind: int
-    wanted_state: int
+    missing_kind: int
+    missing_state: int
 
     def __init__(self, sizes: Sizes) -> None:
-        for name in REGISTER_NAMES:
+        for name in SCALAR_NAMES:
             setattr(self, name, 0)
         for name, size in zip(Sizes._fields, sizes, strict=True):
             setattr(self, name, size)
 
 
-REGISTER_NAMES = tuple(field.name for field in fields(Registers))
-REGISTERS = len(REGISTER_NAMES)
+SCALAR_NAMES = tuple(field.name for field in fields(Scalars))
+SCALAR_COUNT = len(SCALAR_NAMES)
 
 
 class Trie(NamedTuple):
-    """A trie of texts: arrays by node, with 0 for no node."""
+    """A trie of strings, as arrays indexed by node. 0 means no node."""
 
     child: Integers
     sibling: Integers
@@ -107,47 +110,47 @@ class Trie(NamedTuple):
 class Search:
     """The arrays of a search. Configurations, operations, kinds and states are indexes into them."""
 
-    now: Registers
+    scalars: Scalars
     # of the model
-    table: Integers  # (kind and state, next state, ...), a hash; or the pool of vectors; empty if states are texts
+    table: Integers  # the transition table or the pool of vectors; empty if states are strings
     trie: Trie
-    rows: Integers  # the texts of each kind, as in `checkers.history.columnar.strings`; or the code of the programs
+    rows: Integers  # the strings of each kind, as in `history.columnar.strings`, or the bytecode
     shape_flags: Integers  # flags of kinds, by the shape in their row
-    blob: Integers  # the bytes of all texts
+    blob: Integers  # the bytes of all strings
     # of each kind of operation
     flags: Integers
     footprint: Integers  # see `Hints.footprint`
     class_of_kind: Integers  # its crash class, or -1
-    text: Integers  # node of the text that it read or wrote
+    string: Integers  # the trie node of the string that it read or wrote
     # of each operation
     kind: Integers
     deadline: Integers  # event at which it returns, or -1
-    crash_class: Integers  # LIVE if it returns
-    slot: Integers  # while it is open
-    effective: Integers  # whether it takes place visibly in the witness
+    crash_class: Integers  # COMPLETES if it returns
+    slot: Integers  # while it is pending
+    effective: Integers  # whether it is linearized visibly in the witness
     order: Integers  # the witness of each key, starting at its first operation
-    next_alike: Integers  # the next crashed operation of its class, or -1
+    next_equivalent: Integers  # the next crashed operation of its class, or -1
     # of each event: n >= 0 is the call of operation n, ~n its return
     all_events: Integers  # of all keys, consecutively
     events: Integers  # the relevant ones of the current key
     # of each key
     first_operation: Integers
     first_event: Integers
-    ordered: Integers  # length of its witness
+    order_length: Integers  # length of its witness
     # of each class of crashed operations, which are of one kind
     class_kind: Integers
     available: Integers  # number called so far
-    first_alike: Integers
-    last_alike: Integers
-    # of each slot of an open operation
+    first_equivalent: Integers
+    last_equivalent: Integers
+    # of each slot of a pending operation
     slot_kind: Integers
     slot_operation: Integers
-    slot_twins: Integers  # mask of those of its kind that return before it
+    slot_equivalents: Integers  # mask of those of its kind that return before it
     # masks, each of `mask_words` words with a bit for each slot
-    open: Integers
+    pending: Integers
     observers: Integers  # read-only operations
     overwrites: Integers
-    hideable: Integers  # operations that may take place unseen
+    hideable: Integers  # operations that may be linearized without being observed
     # sets of configurations
     frontier: Integers  # all that the history so far allows
     worklist: Integers  # those to expand at the current return
@@ -159,11 +162,11 @@ class Search:
     state: Integers
     parent: Integers  # -1 for the first
     via: Integers  # the operation that led here, or ~n for crashed class n
-    moment: Integers  # event at which that took place
+    created_at: Integers  # the event at which that operation was linearized
     unobserved: Integers  # whether nothing observed the last update, which makes overwriting it pointless
     next_in_bucket: Integers  # or -1
-    discharged: Integers  # mask of open operations that took place, or need not any more
-    visible: Integers  # mask of those that took place visibly
+    discharged: Integers  # mask of the pending operations that no longer need to be linearized
+    visible: Integers  # mask of those that were linearized visibly
     used: Integers  # crashed operations used of each class, in rows
 
     def __init__(self, *values: Any) -> None:  # noqa: ANN401  (the fields in their order)
@@ -172,26 +175,26 @@ class Search:
 
 
 SEARCH_NAMES = tuple(field.name for field in fields(Search))
-GROUPS = (  # of arrays that a search writes, those of one length together
-    ("flags", "footprint", "class_of_kind", "text"),
-    ("kind", "deadline", "crash_class", "slot", "effective", "order", "next_alike"),
+GROUPS = (  # the arrays that a search writes, grouped by length
+    ("flags", "footprint", "class_of_kind", "string"),
+    ("kind", "deadline", "crash_class", "slot", "effective", "order", "next_equivalent"),
     ("all_events", "events"),
-    ("first_operation", "first_event", "ordered"),
-    ("class_kind", "available", "first_alike", "last_alike"),
+    ("first_operation", "first_event", "order_length"),
+    ("class_kind", "available", "first_equivalent", "last_equivalent"),
     ("slot_kind", "slot_operation"),
-    ("slot_twins",),
-    ("open", "observers", "overwrites", "hideable"),
+    ("slot_equivalents",),
+    ("pending", "observers", "overwrites", "hideable"),
     ("frontier", "worklist", "survivors"),
     ("bucket_head", "bucket_generation"),
-    ("state", "parent", "via", "moment", "unobserved", "next_in_bucket"),
+    ("state", "parent", "via", "created_at", "unobserved", "next_in_bucket"),
     ("discharged", "visible"),
     ("used",),
 )
 ROWS = tuple(map(len, GROUPS))
-PLACE = {name: (group, row) for group, names in enumerate(GROUPS) for row, name in enumerate(names)}
+GROUP_AND_ROW = {name: (group, row) for group, names in enumerate(GROUPS) for row, name in enumerate(names)}
 
 
-def lengths(sizes: Sizes) -> tuple[int, ...]:
+def compute_lengths(sizes: Sizes) -> tuple[int, ...]:
     """Return the length of the arrays in each group."""
     kinds, operations, events, keys, classes, slots, capacity = sizes
     sets = buckets = configurations = capacity
@@ -202,7 +205,7 @@ def lengths(sizes: Sizes) -> tuple[int, ...]:
     )  # fmt: skip
 
 
-def words(sizes: Sizes) -> int:
-    """Return the number of words in the registers and arrays."""
-    arrays: int = sum(map(mul, ROWS, lengths(sizes)))
-    return REGISTERS + arrays
+def count_words(sizes: Sizes) -> int:
+    """Return the total number of words in the scalars and arrays."""
+    arrays: int = sum(map(mul, ROWS, compute_lengths(sizes)))
+    return SCALAR_COUNT + arrays

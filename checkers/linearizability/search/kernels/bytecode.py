@@ -1,86 +1,87 @@
-"""The steps of built-in models as short programs on a vector of integers, so that a search need not call Python.
+"""An interpreter for the steps of built-in models, as bytecode over a vector of integers.
 
-`code[kind]` is where the program of a kind of operation begins, and the one before it ends. An instruction is four
-words: what to do, a place in the vector, a mask, and a number. States are vectors in a pool (`kernels.vector_set`).
+With it, a compiled search never has to call Python. The program for a kind of operation runs from `code[kind]` to
+`code[kind + 1]`. An instruction is four words: an opcode, an offset in the vector, a mask and an operand. States are
+vectors in a pool (see `vector_set`).
 
-After the last program comes a table: its size, its keys in ascending order, and their values.
+A lookup table follows the last program: its size, its keys in ascending order, and their values.
 """
 
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
-from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern_draft
 
 UNKNOWN_STATE, ILLEGAL_STATE = -2, -1
 INSTRUCTION_WORDS = 4
-EQUAL, UNEQUAL = 0, 1  # require the masked word to be the number, or not to be
-BELOW = 2  # require the word to be less than the number
-AGREES = 3  # require the table's value for the word to be the number, if it has one
-STORE, ADD = 4, 5  # the number, under the mask or to the word
-TRANSLATE = 6  # the word to table[word + number], or to ABSENT
-CLEAR = 7  # all words, if this one is less than the number
-APPEND, INSERT = 8, 9  # the number, at the end or in descending order
-POP, POP_FIRST = 10, 11  # remove a word, 0 if there is none, and require it to be the number under the mask
+EQUAL, UNEQUAL = 0, 1  # require the masked word to equal the operand, or to differ from it
+BELOW = 2  # require the word to be less than the operand
+AGREES = 3  # require table[word] to equal the operand, if the table has that key
+STORE, ADD = 4, 5  # store the operand under the mask, or add it to the word
+TRANSLATE = 6  # replace the word by table[word + operand], or by ABSENT
+CLEAR = 7  # set all words to zero if this one is less than the operand
+APPEND, INSERT = 8, 9  # add the operand at the end, or in descending order
+POP, POP_FIRST = 10, 11  # remove a word (0 if there is none), and require it to equal the operand under the mask
 ABSENT = -1
 
 
-def execute(code: Integers, pool: Integers, kind: int, state: int) -> int:
+def execute_program(code: Integers, pool: Integers, kind: int, state: int) -> int:
     """Return the state after an operation of that kind, ILLEGAL_STATE, or UNKNOWN_STATE if the pool is full."""
     draft = pool[DRAFT]
-    for at in range(code[kind], code[kind + 1], INSTRUCTION_WORDS):
-        action, place, mask, number = code[at], code[at + 1], code[at + 2], code[at + 3]
+    for position in range(code[kind], code[kind + 1], INSTRUCTION_WORDS):
+        opcode, offset, mask, operand = code[position], code[position + 1], code[position + 2], code[position + 3]
         length = pool[state + LENGTH]
-        if action <= BELOW:
-            found = pool[state + place] & mask
-            if found >= number if action == BELOW else (found == number) != (action == EQUAL):
+        if opcode <= BELOW:
+            masked = pool[state + offset] & mask
+            if masked >= operand if opcode == BELOW else (masked == operand) != (opcode == EQUAL):
                 return ILLEGAL_STATE
             continue
-        if action == AGREES:
-            if looked_up(code, pool[state + place], number) != number:
+        if opcode == AGREES:
+            if look_up(code, pool[state + offset], operand) != operand:
                 return ILLEGAL_STATE
             continue
-        if action == TRANSLATE:
-            action, number = STORE, looked_up(code, pool[state + place] + number, ABSENT)
-        if action >= POP and length:
+        if opcode == TRANSLATE:
+            opcode, operand = STORE, look_up(code, pool[state + offset] + operand, ABSENT)
+        if opcode >= POP and length:
             length -= 1
-            if pool[state + (length if action == POP else 0)] & mask != number:
+            if pool[state + (length if opcode == POP else 0)] & mask != operand:
                 return ILLEGAL_STATE
-            state += 1 if action == POP_FIRST else 0
-        elif action >= POP and number:
+            state += 1 if opcode == POP_FIRST else 0
+        elif opcode >= POP and operand:
             return ILLEGAL_STATE
         if state != draft:
             for word in range(length):
                 pool[draft + word] = pool[state + word]
         state, pool[draft + LENGTH] = draft, length
-        change(pool, action, draft + place, mask, number)
-    return (intern(pool) or UNKNOWN_STATE) if state == draft else state
+        modify_draft(pool, opcode, draft + offset, mask, operand)
+    return (intern_draft(pool) or UNKNOWN_STATE) if state == draft else state
 
 
-def looked_up(code: Integers, key: int, default: int) -> int:
+def look_up(code: Integers, key: int, default: int) -> int:
     """Return the table's value for a key. O(log n)."""
     table = code[code[0] - 1]
     low, high = table + 1, table + 1 + code[table]
     while low < high:
         middle = (low + high) >> 1
         if code[middle] == key:
-            found: int = code[middle + code[table]]
-            return found
+            value: int = code[middle + code[table]]
+            return value
         low, high = (middle + 1, high) if code[middle] < key else (low, middle)
     return default
 
 
-def change(pool: Integers, action: int, word: int, mask: int, number: int) -> None:
-    """Carry out an instruction that writes to the draft."""
+def modify_draft(pool: Integers, opcode: int, word: int, mask: int, operand: int) -> None:
+    """Execute an instruction that modifies the draft vector."""
     draft = pool[DRAFT]
-    if action == STORE:
-        pool[word] = pool[word] & ~mask | number
-    elif action == ADD:
-        pool[word] += number
-    elif action == CLEAR:
-        for place in range(pool[draft + LENGTH] if pool[word] < number else 0):
-            pool[draft + place] = 0
-    elif action <= INSERT:
+    if opcode == STORE:
+        pool[word] = pool[word] & ~mask | operand
+    elif opcode == ADD:
+        pool[word] += operand
+    elif opcode == CLEAR:
+        for index in range(pool[draft + LENGTH] if pool[word] < operand else 0):
+            pool[draft + index] = 0
+    elif opcode <= INSERT:
         word = draft + pool[draft + LENGTH]
-        while action == INSERT and word > draft and pool[word - 1] < number:
+        while opcode == INSERT and word > draft and pool[word - 1] < operand:
             pool[word] = pool[word - 1]
             word -= 1
-        pool[word] = number
+        pool[word] = operand
         pool[draft + LENGTH] += 1

@@ -1,29 +1,37 @@
-"""The depth-first search on integers, interpreted or compiled: Lowe's (2017), as in Porcupine, with three rules.
+"""The depth-first search on integers: Lowe's (2017), as in Porcupine, with three reductions.
 
-- A read that agrees is taken at once, without alternatives.
-- Of open operations of one kind, the one that returns first is taken first.
-- Crashed operations are tried last, and only the oldest of each kind.
+- A read that is legal is linearized immediately, without alternatives.
+- Of equivalent pending operations, the one that returns first is linearized first.
+- Indeterminate operations are tried last, and only the oldest of each kind.
 
-The events that remain are a linked list; node n + 1 is event n, and node 0 is both ends. Configurations are remembered
-by their state and a 62-bit hash of the operations taken. A collision could hide a linearization, but not cause a wrong
-verdict, since the reference search confirms every refutation.
+The remaining events form a linked list. Node n + 1 is event n, and node 0 is both ends. A configuration is cached by
+its state and a 62-bit hash of the linearized operations. A collision could hide a linearization, but cannot cause a
+wrong verdict, since the Wing-Gong search confirms every counterexample.
 """
 
 from typing import NamedTuple
 
-from splitbrain.checkers.linearizability.search.kernels.arrays import Integers
-from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER
-from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, has_space, intern, mix
+from splitbrain.checkers.linearizability.search.kernels.vector_set import (
+    DRAFT,
+    LENGTH,
+    has_space,
+    intern_draft,
+    mix_bits,
+)
 
 DEPTH, HASH, CLASSES, FURTHEST, ENDED, SCANNED, REGISTERS = range(7)  # FURTHEST: the latest return that was ever next
 READS, UPDATES, CRASHED, NOTHING = range(4)  # what is being tried in a configuration
 FOUND, FAILED = 1, 2  # how it ENDED
-MOST_SCANNED = 1 << 22  # nodes, after which `descend` returns early
+MAX_SCANNED = 1 << 22  # nodes after which `run_steps` returns early
 
 
-class Descent(NamedTuple):
-    now: Integers
+class DfsArrays(NamedTuple):
+    """The complete state of a depth-first search, so that it can be paused and resumed."""
+
+    scalars: Integers
     events: Integers
     flags: Integers  # of each kind
     # of each node
@@ -32,10 +40,10 @@ class Descent(NamedTuple):
     # of each operation
     kind: Integers
     call: Integers  # a node
-    back: Integers  # a node; 0 if it crashed
-    next_alike: Integers  # the next crashed operation of its kind, or -1
+    ret: Integers  # a node; 0 if it crashed
+    next_equivalent: Integers  # the next crashed operation of its kind, or -1
     # of each class of crashed operations
-    oldest: Integers  # that was not taken, or -1
+    oldest: Integers  # the oldest that is not linearized, or -1
     # of each depth
     state: Integers
     phase: Integers
@@ -44,120 +52,126 @@ class Descent(NamedTuple):
     taken: Integers
 
 
-def link(d: Descent, newest: Integers) -> None:
-    """Build the list and the classes. `newest` has -1 for each kind."""
-    for place in range(len(d.events)):
-        if d.events[place] < 0:
-            d.back[~d.events[place]] = place + 1
+def build_event_list(dfs: DfsArrays, newest: Integers) -> None:
+    """Build the linked list of events and the classes of indeterminate operations. `newest` is -1 for each kind."""
+    for event in range(len(dfs.events)):
+        if dfs.events[event] < 0:
+            dfs.ret[~dfs.events[event]] = event + 1
         else:
-            d.call[d.events[place]] = place + 1
-    for place in range(len(d.events)):
-        operation = max(d.events[place], ~d.events[place])
-        kind = d.kind[operation]
-        if d.flags[kind] == IRRELEVANT:
+            dfs.call[dfs.events[event]] = event + 1
+    for event in range(len(dfs.events)):
+        operation = max(dfs.events[event], ~dfs.events[event])
+        kind = dfs.kind[operation]
+        if dfs.flags[kind] == IRRELEVANT:
             continue
-        if d.back[operation]:
-            d.earlier[place + 1] = d.earlier[0]
-            restore(d, place + 1)
+        if dfs.ret[operation]:
+            dfs.earlier[event + 1] = dfs.earlier[0]
+            unlift(dfs, event + 1)
             continue
         if newest[kind] < 0:
-            d.oldest[d.now[CLASSES]] = operation
-            d.now[CLASSES] += 1
+            dfs.oldest[dfs.scalars[CLASSES]] = operation
+            dfs.scalars[CLASSES] += 1
         else:
-            d.next_alike[newest[kind]] = operation
-        newest[kind], d.next_alike[operation] = operation, -1
+            dfs.next_equivalent[newest[kind]] = operation
+        newest[kind], dfs.next_equivalent[operation] = operation, -1
 
 
-def descend(d: Descent, seen: Integers, code: Integers, states: Integers, most_steps: int) -> int:
-    """Search with the programs of a built-in model, and return the number of steps. Stops if a pool is full."""
-    steps = d.now[SCANNED] = 0
-    while steps < most_steps and d.now[SCANNED] < MOST_SCANNED and has_space(seen) and has_space(states):
-        operation = choose(d)
+def run_steps(dfs: DfsArrays, seen: Integers, code: Integers, states: Integers, max_steps: int) -> int:
+    """Run the search with the bytecode of a built-in model, and return the steps taken. Stops if a pool is full."""
+    steps = dfs.scalars[SCANNED] = 0
+    while steps < max_steps and dfs.scalars[SCANNED] < MAX_SCANNED and has_space(seen) and has_space(states):
+        operation = choose_operation(dfs)
         if operation < 0:
             break
-        follow(d, seen, operation, execute(code, states, d.kind[operation], d.state[d.now[DEPTH]]))
+        try_operation(
+            dfs, seen, operation, execute_program(code, states, dfs.kind[operation], dfs.state[dfs.scalars[DEPTH]])
+        )
         steps += 1
     return steps
 
 
-def choose(d: Descent) -> int:
+def choose_operation(dfs: DfsArrays) -> int:
     """Return the next operation to try, after backtracking as far as necessary; -1 if the search has ended."""
-    now = d.now
-    while d.later[0]:
-        depth = now[DEPTH]
-        phase = d.phase[depth]
-        now[SCANNED] += 1
+    scalars = dfs.scalars
+    while dfs.later[0]:
+        depth = scalars[DEPTH]
+        phase = dfs.phase[depth]
+        scalars[SCANNED] += 1
         if phase <= UPDATES:
-            node = d.cursor[depth] = d.later[d.cursor[depth]]
-            operation: int = d.events[node - 1]
+            node = dfs.cursor[depth] = dfs.later[dfs.cursor[depth]]
+            operation: int = dfs.events[node - 1]
             if operation < 0:
-                d.phase[depth], d.cursor[depth], d.first_return[depth] = phase + 1, 0, node
-                now[FURTHEST] = max(now[FURTHEST], node)
-            elif (d.flags[d.kind[operation]] == OBSERVER) == (phase == READS):
+                dfs.phase[depth], dfs.cursor[depth], dfs.first_return[depth] = phase + 1, 0, node
+                scalars[FURTHEST] = max(scalars[FURTHEST], node)
+            elif (dfs.flags[dfs.kind[operation]] == OBSERVER) == (phase == READS):
                 return operation
-        elif phase == CRASHED and d.cursor[depth] < now[CLASSES]:
-            operation = d.oldest[d.cursor[depth]]
-            d.cursor[depth] += 1
-            if operation >= 0 and d.call[operation] < d.first_return[depth]:
+        elif phase == CRASHED and dfs.cursor[depth] < scalars[CLASSES]:
+            operation = dfs.oldest[dfs.cursor[depth]]
+            dfs.cursor[depth] += 1
+            if operation >= 0 and dfs.call[operation] < dfs.first_return[depth]:
                 return operation
         elif depth:
-            backtrack(d)
+            backtrack(dfs)
         else:
             break
-    now[ENDED] = FAILED if d.later[0] else FOUND
+    scalars[ENDED] = FAILED if dfs.later[0] else FOUND
     return -1
 
 
-def follow(d: Descent, seen: Integers, operation: int, state: int) -> None:
-    """Take the chosen operation, unless it is illegal or leads to a known configuration."""
+def try_operation(dfs: DfsArrays, seen: Integers, operation: int, state: int) -> None:
+    """Linearize the operation, unless it is illegal or leads to a cached configuration."""
     if state == ILLEGAL_STATE:
         return
-    depth, draft = d.now[DEPTH], seen[DRAFT]
-    if d.phase[depth] == READS:
-        d.phase[depth] = NOTHING
-    elif d.phase[depth] == UPDATES:
-        operation = most_urgent_twin(d, operation)
-    seen[draft + LENGTH], seen[draft], seen[draft + 1] = 2, d.now[HASH] ^ mark(operation), state
-    if intern(seen) != draft:
+    depth, draft = dfs.scalars[DEPTH], seen[DRAFT]
+    if dfs.phase[depth] == READS:
+        dfs.phase[depth] = NOTHING
+    elif dfs.phase[depth] == UPDATES:
+        operation = find_earliest_equivalent(dfs, operation)
+    seen[draft + LENGTH], seen[draft], seen[draft + 1] = 2, dfs.scalars[HASH] ^ hash_operation(operation), state
+    if intern_draft(seen) != draft:
         return
-    if d.back[operation]:
-        lift(d, d.call[operation])
-        lift(d, d.back[operation])
+    if dfs.ret[operation]:
+        lift(dfs, dfs.call[operation])
+        lift(dfs, dfs.ret[operation])
     else:
-        d.oldest[d.cursor[depth] - 1] = d.next_alike[operation]
-    d.taken[depth], d.now[HASH], d.now[DEPTH] = operation, seen[draft], depth + 1
-    d.state[depth + 1], d.phase[depth + 1], d.cursor[depth + 1] = state, READS, 0
+        dfs.oldest[dfs.cursor[depth] - 1] = dfs.next_equivalent[operation]
+    dfs.taken[depth], dfs.scalars[HASH], dfs.scalars[DEPTH] = operation, seen[draft], depth + 1
+    dfs.state[depth + 1], dfs.phase[depth + 1], dfs.cursor[depth + 1] = state, READS, 0
 
 
-def backtrack(d: Descent) -> None:
-    depth = d.now[DEPTH] = d.now[DEPTH] - 1
-    operation = d.taken[depth]
-    d.now[HASH] ^= mark(operation)
-    if d.back[operation]:
-        restore(d, d.back[operation])
-        restore(d, d.call[operation])
+def backtrack(dfs: DfsArrays) -> None:
+    """Undo the operation that was linearized last."""
+    depth = dfs.scalars[DEPTH] = dfs.scalars[DEPTH] - 1
+    operation = dfs.taken[depth]
+    dfs.scalars[HASH] ^= hash_operation(operation)
+    if dfs.ret[operation]:
+        unlift(dfs, dfs.ret[operation])
+        unlift(dfs, dfs.call[operation])
     else:
-        d.oldest[d.cursor[depth] - 1] = operation
+        dfs.oldest[dfs.cursor[depth] - 1] = operation
 
 
-def most_urgent_twin(d: Descent, operation: int) -> int:
-    node = d.later[0]
-    while d.events[node - 1] >= 0:
-        other = d.events[node - 1]
-        if d.kind[other] == d.kind[operation] and d.back[other] < d.back[operation]:
+def find_earliest_equivalent(dfs: DfsArrays, operation: int) -> int:
+    """Return the pending operation of the same kind that returns first."""
+    node = dfs.later[0]
+    while dfs.events[node - 1] >= 0:
+        other = dfs.events[node - 1]
+        if dfs.kind[other] == dfs.kind[operation] and dfs.ret[other] < dfs.ret[operation]:
             operation = other
-        node = d.later[node]
-        d.now[SCANNED] += 1
+        node = dfs.later[node]
+        dfs.scalars[SCANNED] += 1
     return operation
 
 
-def mark(operation: int) -> int:
-    return mix(mix(operation + 1))
+def hash_operation(operation: int) -> int:
+    return mix_bits(mix_bits(operation + 1))
 
 
-def lift(d: Descent, node: int) -> None:
-    d.later[d.earlier[node]], d.earlier[d.later[node]] = d.later[node], d.earlier[node]
+def lift(dfs: DfsArrays, node: int) -> None:
+    """Remove a node from the event list, keeping its links for `unlift`."""
+    dfs.later[dfs.earlier[node]], dfs.earlier[dfs.later[node]] = dfs.later[node], dfs.earlier[node]
 
 
-def restore(d: Descent, node: int) -> None:
-    d.later[d.earlier[node]] = d.earlier[d.later[node]] = node
+def unlift(dfs: DfsArrays, node: int) -> None:
+    """Put a node back into the event list."""
+    dfs.later[dfs.earlier[node]] = dfs.earlier[dfs.later[node]] = node

@@ -1,100 +1,114 @@
-"""Which configurations make others redundant. On integers, interpreted or compiled, like the kernel.
+"""Prune the frontier: drop dominated configurations, and the least promising ones in a beam search.
 
-Of two configurations with the same state, the one that discharged more and used fewer crashed operations covers the
-other. Configurations that could cover each other share a bucket: a chain, which is valid only in its generation.
+Of two configurations with the same state, the one that discharged more operations and used fewer indeterminate ones
+dominates the other. Configurations that could dominate each other share a hash bucket, which is valid only in the
+generation in which it was filled.
 """
 
 from splitbrain.checkers.linearizability.search.kernels.arrays import Search
-from splitbrain.checkers.linearizability.search.kernels.vector_set import LOW_BITS, mix
+from splitbrain.checkers.linearizability.search.kernels.vector_set import LOW_BITS, mix_bits
 
 
-def covered(s: Search, config: int) -> bool:
-    """Return whether a configuration of this generation can do everything that this one can."""
-    now = s.now
-    place = bucket(s, config)
-    if s.bucket_generation[place] != now.generation:
+def is_dominated(search: Search, config: int) -> bool:
+    """Return whether another configuration of this generation allows every continuation that `config` allows."""
+    scalars = search.scalars
+    bucket_index = find_bucket(search, config)
+    if search.bucket_generation[bucket_index] != scalars.generation:
         return False
-    other = s.bucket_head[place]
+    other = search.bucket_head[bucket_index]
     while other >= 0:
-        if s.state[other] == s.state[config] and ahead(s, other, config) and frugal(s, other, config):
+        if (
+            search.state[other] == search.state[config]
+            and has_discharged_more(search, other, config)
+            and uses_no_more_crashed(search, other, config)
+        ):
             return True
-        other = s.next_in_bucket[other]
+        other = search.next_in_bucket[other]
     return False
 
 
-def ahead(s: Search, first: int, second: int) -> bool:
+def has_discharged_more(search: Search, first: int, second: int) -> bool:
     """Return whether the configurations differ only in operations that the first has discharged at no cost."""
-    words = s.now.mask_words
+    words = search.scalars.mask_words
     for word in range(words):
-        discharged, visible = s.discharged[first * words + word], s.visible[first * words + word]
-        unlike = (discharged ^ s.discharged[second * words + word]) | (visible ^ s.visible[second * words + word])
-        if unlike & ~(discharged & (s.observers[word] | (s.hideable[word] & ~visible))):
+        discharged, visible = search.discharged[first * words + word], search.visible[first * words + word]
+        difference = (discharged ^ search.discharged[second * words + word]) | (
+            visible ^ search.visible[second * words + word]
+        )
+        if difference & ~(discharged & (search.observers[word] | (search.hideable[word] & ~visible))):
             return False
     return True
 
 
-def frugal(s: Search, first: int, second: int) -> bool:
-    """Return whether the first configuration used no class of crashed operations more often than the second."""
-    classes = s.now.class_count
+def uses_no_more_crashed(search: Search, first: int, second: int) -> bool:
+    """Return whether the first configuration used no class of indeterminate operations more often than the second."""
+    classes = search.scalars.class_count
     for crash_class in range(classes):
-        if s.used[first * classes + crash_class] > s.used[second * classes + crash_class]:
+        if search.used[first * classes + crash_class] > search.used[second * classes + crash_class]:
             return False
     return True
 
 
-def chain(s: Search, config: int) -> None:
+def add_to_bucket(search: Search, config: int) -> None:
     """Add a configuration to its bucket."""
-    place = bucket(s, config)
-    fresh = s.bucket_generation[place] != s.now.generation
-    s.next_in_bucket[config] = -1 if fresh else s.bucket_head[place]
-    s.bucket_generation[place] = s.now.generation
-    s.bucket_head[place] = config
+    bucket_index = find_bucket(search, config)
+    is_empty = search.bucket_generation[bucket_index] != search.scalars.generation
+    search.next_in_bucket[config] = -1 if is_empty else search.bucket_head[bucket_index]
+    search.bucket_generation[bucket_index] = search.scalars.generation
+    search.bucket_head[bucket_index] = config
 
 
-def bucket(s: Search, config: int) -> int:
+def find_bucket(search: Search, config: int) -> int:
     """Return the bucket of the configurations with this state and the same updates that cannot be hidden."""
-    now = s.now
-    mixed = mix(s.state[config])
-    for word in range(now.mask_words):
-        mixed = mix(mixed ^ s.discharged[config * now.mask_words + word] & ~(s.observers[word] | s.hideable[word]))
-    return mix(mixed) & 2 * now.capacity - 1
+    scalars = search.scalars
+    mixed = mix_bits(search.state[config])
+    for word in range(scalars.mask_words):
+        mixed = mix_bits(
+            mixed
+            ^ search.discharged[config * scalars.mask_words + word] & ~(search.observers[word] | search.hideable[word])
+        )
+    return mix_bits(mixed) & 2 * scalars.capacity - 1
 
 
-def cost(s: Search, config: int) -> int:
-    """Return how unpromising a configuration is.
+def compute_cost(search: Search, config: int) -> int:
+    """Return how unpromising a configuration is, for the beam search.
 
-    First count the crashed operations that it used, then the open ones that it has not discharged, and the overwrites
-    that it cannot use again. A `thrifty` pass does not mind open ones: in a crowd, discharging them early may use up
-    the only write of a value that is read later.
+    Used indeterminate operations weigh most, then pending operations that are not discharged and overwrites that cannot
+    be used again. A pass that `saves_writes` ignores pending operations: under high concurrency, discharging them early
+    may use up the only write of a value that is read later.
     """
-    now, total = s.now, 0
-    for crash_class in range(now.class_count):
-        total += s.used[config * now.class_count + crash_class] * (now.most_open + 1)
-    for word in range(now.mask_words):
-        row = config * now.mask_words + word
-        burdens = s.visible[row] if now.thrifty else s.open[word] & ~s.discharged[row] | s.visible[row]
-        while burdens:
-            burdens &= burdens - 1
+    scalars, total = search.scalars, 0
+    for crash_class in range(scalars.class_count):
+        total += search.used[config * scalars.class_count + crash_class] * (scalars.max_pending + 1)
+    for word in range(scalars.mask_words):
+        row = config * scalars.mask_words + word
+        costly = (
+            search.visible[row]
+            if scalars.saves_writes
+            else search.pending[word] & ~search.discharged[row] | search.visible[row]
+        )
+        while costly:
+            costly &= costly - 1
             total += 1
     return total
 
 
-def narrow(s: Search) -> None:
+def trim_to_beam_width(search: Search) -> None:
     """Keep the `width` configurations of the frontier that cost least."""
-    now, costs = s.now, s.next_in_bucket  # the buckets are not in use between returns
-    for place in range(now.frontier_size):
-        costs[place] = cost(s, s.frontier[place])
-    kept = least = 0
-    while kept < now.width:
-        following = LOW_BITS
-        for place in range(now.frontier_size):
-            if costs[place] > least:
-                following = min(following, costs[place])
-            elif costs[place] == least and kept < now.width:
-                s.survivors[kept] = s.frontier[place]
+    scalars, costs = search.scalars, search.next_in_bucket  # the buckets are not in use between returns
+    for index in range(scalars.frontier_size):
+        costs[index] = compute_cost(search, search.frontier[index])
+    kept = current_cost = 0
+    while kept < scalars.width:
+        next_cost = LOW_BITS
+        for index in range(scalars.frontier_size):
+            if costs[index] > current_cost:
+                next_cost = min(next_cost, costs[index])
+            elif costs[index] == current_cost and kept < scalars.width:
+                search.survivors[kept] = search.frontier[index]
                 kept += 1
-        least = following
-    for place in range(kept):
-        s.frontier[place] = s.survivors[place]
-    now.frontier_size = kept
-    now.cut = 1
+        current_cost = next_cost
+    for index in range(kept):
+        search.frontier[index] = search.survivors[index]
+    scalars.frontier_size = kept
+    scalars.was_trimmed = 1

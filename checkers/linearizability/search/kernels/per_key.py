@@ -1,61 +1,81 @@
-"""The search of one key after the other, so that a history of many small keys is decided in one call.
+"""Run the frontier search key after key, so that a history of many small keys is decided in one compiled call.
 
-Keys come smallest first. The operations of a key are numbered consecutively, in order of their calls. On integers,
-interpreted or compiled, like the kernel.
+The key with the fewest operations comes first. The operations of a key are numbered consecutively, in call order.
 """
 
 from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, SHAPE
-from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS, Integers, Search
-from splitbrain.checkers.linearizability.search.kernels.frontier import CRAMPED, FINISHED, FULL, LIVE, advance, start
-from splitbrain.checkers.linearizability.search.kernels.string_trie import ROOT, clear, has_room, plant, walk
+from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS, Search
+from splitbrain.checkers.linearizability.search.kernels.frontier import (
+    COMPLETES,
+    FINISHED,
+    NEEDS_CAPACITY,
+    NEEDS_TRIE_NODES,
+    advance_pass,
+    start_pass,
+)
+from splitbrain.checkers.linearizability.search.kernels.string_trie import (
+    ROOT,
+    clear_trie,
+    follow_string,
+    has_room,
+    insert_string,
+)
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER, OVERWRITE
-from splitbrain.checkers.linearizability.search.kernels.witness import linearize
+from splitbrain.checkers.linearizability.search.kernels.witness import write_linearization
 
-BRIEF, BRIEF_TEXTS = 1, 4  # steps per event of the first pass, which keeps all configurations
+FIRST_PASS_STEPS, FIRST_PASS_STRING_STEPS = 1, 4  # per event, for a pass without a beam width
 
 
-def fill(s: Search, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers) -> None:
-    """Store what is known of each kind, the kind and key of each operation, and the events."""
+def load_history(
+    search: Search, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers
+) -> None:
+    """Copy the flags and footprint of each kind, the kind and key of each operation, and the events into `search`."""
     for number in range(len(flags)):
-        s.flags[number], s.footprint[number], s.class_of_kind[number] = flags[number], footprints[number], LIVE
-    share(s, kind, key, events)
+        search.flags[number], search.footprint[number], search.class_of_kind[number] = (
+            flags[number],
+            footprints[number],
+            COMPLETES,
+        )
+    group_by_key(search, kind, key, events)
 
 
-def share(s: Search, kind: Integers, key: Integers, events: Integers) -> None:
+def group_by_key(search: Search, kind: Integers, key: Integers, events: Integers) -> None:
     """Group operations and events by key, the smallest key first."""
-    keys = s.now.keys
+    keys = search.scalars.keys
     if keys == 1:
         for operation in range(len(kind)):
-            s.kind[operation] = kind[operation]
-        for place in range(len(events)):
-            s.all_events[place] = events[place]
-        s.first_operation[1], s.first_event[1] = len(kind), len(events)
+            search.kind[operation] = kind[operation]
+        for index in range(len(events)):
+            search.all_events[index] = events[index]
+        search.first_operation[1], search.first_event[1] = len(kind), len(events)
         return
-    rank, new = s.ordered, s.next_alike  # arrays not in use yet
-    rank_keys(rank, new, key, keys)
-    # element k + 2 counts key k; summed up, element k + 1 is where key k starts, and filling moves it to the end of k
-    first_operation, first_event = s.first_operation, s.first_event
+    rank, new_index = search.order_length, search.next_equivalent  # arrays not in use yet
+    rank_keys(rank, new_index, key, keys)
+    # A counting sort. Element k + 2 counts key k. After summing, element k + 1 is where key k starts, and filling moves
+    # it to where key k ends.
+    first_operation, first_event = search.first_operation, search.first_event
     for operation in range(len(kind)):
         first_operation[rank[key[operation]] + 2] += 1
     for code in events:
         first_event[rank[key[code if code >= 0 else ~code]] + 2] += 1
-    for place in range(1, keys + 1):
-        first_operation[place + 1] += first_operation[place]
-        first_event[place + 1] += first_event[place]
+    for index in range(1, keys + 1):
+        first_operation[index + 1] += first_operation[index]
+        first_event[index + 1] += first_event[index]
     for operation in range(len(kind)):
-        mine = rank[key[operation]] + 1
-        new[operation] = first_operation[mine]
-        s.kind[new[operation]] = kind[operation]
-        first_operation[mine] += 1
+        cursor = rank[key[operation]] + 1
+        new_index[operation] = first_operation[cursor]
+        search.kind[new_index[operation]] = kind[operation]
+        first_operation[cursor] += 1
     for code in events:
         operation = code if code >= 0 else ~code
-        mine = rank[key[operation]] + 1
-        s.all_events[first_event[mine]] = new[operation] if code >= 0 else ~new[operation]
-        first_event[mine] += 1
+        cursor = rank[key[operation]] + 1
+        search.all_events[first_event[cursor]] = new_index[operation] if code >= 0 else ~new_index[operation]
+        first_event[cursor] += 1
 
 
 def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None:
-    """Write the place of each key in order of size, and of first calls if sizes are equal."""
+    """Write the rank of each key by its number of operations. Ties are broken by the first call."""
     for operation in range(len(key)):
         rank[key[operation]] += 1
     for number in range(keys):
@@ -71,88 +91,92 @@ def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None
         sizes[size] += 1
 
 
-def run(s: Search) -> int:
-    """Continue the current pass, and go on to the next key whenever there is a linearization."""
-    now = s.now
-    while now.key < now.keys:
-        if not now.key_begun:
-            status = begin_key(s)
+def search_keys(search: Search) -> int:
+    """Resume the current pass, continue with the next key after each linearization, and return the status."""
+    scalars = search.scalars
+    while scalars.key < scalars.keys:
+        if not scalars.key_begun:
+            status = begin_key(search)
             if status != FINISHED:
                 return status
-        if not now.pass_begun:
-            start(s)
-        status = advance(s)
+        if not scalars.pass_begun:
+            start_pass(search)
+        status = advance_pass(search)
         if status != FINISHED:
             return status
-        linearize(s)
-        now.key += 1
-        now.key_begun = 0
+        write_linearization(search)
+        scalars.key += 1
+        scalars.key_begun = 0
     return FINISHED
 
 
-def begin_key(s: Search) -> int:
+def begin_key(search: Search) -> int:
     """Prepare a key for its first pass."""
-    now = s.now
-    if now.texts:
-        if not plant_texts(s):
-            return CRAMPED
-        now.initial = walk(s, ROOT, now.initial_text, now.initial_text_end)
-    prepare(s)
-    if now.most_open > now.slots:
-        return FULL
-    now.width, now.pass_limit = 0, now.steps + (BRIEF_TEXTS if now.texts else BRIEF) * now.event_count
-    now.key_begun, now.pass_begun = 1, 0
+    scalars = search.scalars
+    if scalars.has_string_states:
+        if not build_trie(search):
+            return NEEDS_TRIE_NODES
+        scalars.initial = follow_string(search, ROOT, scalars.initial_string, scalars.initial_string_end)
+    classify_operations(search)
+    if scalars.max_pending > scalars.slots:
+        return NEEDS_CAPACITY
+    scalars.width, scalars.pass_limit = (
+        0,
+        scalars.steps
+        + (FIRST_PASS_STRING_STEPS if scalars.has_string_states else FIRST_PASS_STEPS) * scalars.event_count,
+    )
+    scalars.key_begun, scalars.pass_begun = 1, 0
     return FINISHED
 
 
-def plant_texts(s: Search) -> bool:
-    """Build a trie of the texts that the key's gets returned, and locate those it put. Return false without room."""
-    rows = s.rows
-    clear(s)
-    first, end = s.first_operation[s.now.key], s.first_operation[s.now.key + 1]
+def build_trie(search: Search) -> bool:
+    """Build a trie of the strings that the key's reads returned, and look up its writes. Return false if full."""
+    rows = search.rows
+    clear_trie(search)
+    first, end = search.first_operation[search.scalars.key], search.first_operation[search.scalars.key + 1]
     for operation in range(first, end):
-        kind = s.kind[operation]
+        kind = search.kind[operation]
         row = ROW * kind
-        s.flags[kind], s.class_of_kind[kind] = s.shape_flags[rows[row + SHAPE]], LIVE
-        if s.flags[kind] == OBSERVER:
-            if not has_room(s, rows[row + END] - rows[row + BEGIN]):
+        search.flags[kind], search.class_of_kind[kind] = search.shape_flags[rows[row + SHAPE]], COMPLETES
+        if search.flags[kind] == OBSERVER:
+            if not has_room(search, rows[row + END] - rows[row + BEGIN]):
                 return False
-            s.text[kind] = plant(s, rows[row + BEGIN], rows[row + END])
+            search.string[kind] = insert_string(search, rows[row + BEGIN], rows[row + END])
     for operation in range(first, end):
-        kind = s.kind[operation]
-        if s.flags[kind] == OVERWRITE:
-            s.text[kind] = walk(s, ROOT, rows[ROW * kind + BEGIN], rows[ROW * kind + END])
+        kind = search.kind[operation]
+        if search.flags[kind] == OVERWRITE:
+            search.string[kind] = follow_string(search, ROOT, rows[ROW * kind + BEGIN], rows[ROW * kind + END])
     return True
 
 
-def prepare(s: Search) -> None:
+def classify_operations(search: Search) -> None:
     """Select the relevant events, and determine the deadline or the crash class of each operation."""
-    now = s.now
+    scalars = search.scalars
     count = 0
-    for place in range(s.first_event[now.key], s.first_event[now.key + 1]):
-        code = s.all_events[place]
+    for index in range(search.first_event[scalars.key], search.first_event[scalars.key + 1]):
+        code = search.all_events[index]
         operation = code if code >= 0 else ~code
-        if s.flags[s.kind[operation]] != IRRELEVANT:
-            s.events[count] = code
-            s.deadline[operation] = -1 if code >= 0 else count
+        if search.flags[search.kind[operation]] != IRRELEVANT:
+            search.events[count] = code
+            search.deadline[operation] = -1 if code >= 0 else count
             count += 1
-    classes = opened = most = 0
-    for place in range(count):
-        code = s.events[place]
+    classes = pending = max_pending = 0
+    for index in range(count):
+        code = search.events[index]
         if code < 0:
-            opened -= 1
-        elif s.deadline[code] >= 0:
-            s.crash_class[code] = LIVE
-            opened += 1
-            most = max(most, opened)
+            pending -= 1
+        elif search.deadline[code] >= 0:
+            search.crash_class[code] = COMPLETES
+            pending += 1
+            max_pending = max(max_pending, pending)
         else:
-            kind = s.kind[code]
-            if s.class_of_kind[kind] < 0:
-                s.class_of_kind[kind] = classes
-                s.class_kind[classes] = kind
+            kind = search.kind[code]
+            if search.class_of_kind[kind] < 0:
+                search.class_of_kind[kind] = classes
+                search.class_kind[classes] = kind
                 classes += 1
-            s.crash_class[code] = s.class_of_kind[kind]
+            search.crash_class[code] = search.class_of_kind[kind]
     for crash_class in range(classes):
-        s.class_of_kind[s.class_kind[crash_class]] = LIVE
-    now.event_count, now.class_count, now.most_open = count, classes, most
-    now.mask_words = (most + SLOT_BITS - 1) // SLOT_BITS
+        search.class_of_kind[search.class_kind[crash_class]] = COMPLETES
+    scalars.event_count, scalars.class_count, scalars.max_pending = count, classes, max_pending
+    scalars.mask_words = (max_pending + SLOT_BITS - 1) // SLOT_BITS

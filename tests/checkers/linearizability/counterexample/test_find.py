@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.counter import summed_up
-from splitbrain.checkers.linearizability.counterexample.minimize import FailingWindow
-from splitbrain.checkers.linearizability.counterexample.serialize import counterexample
+from splitbrain.checkers.linearizability.counterexample.counter import summarize_additions
+from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
+from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from support.check_command import history, run
 from support.checker_oracle import is_linearizable, object_history, versioned_history
 from support.fuzz import checked_wrongly
@@ -54,19 +54,19 @@ COUNTERS = {
 def test_the_window_of_a_counter_is_short(case: str) -> None:
     violation = check(COUNTERS[case], "counter").violation
     assert violation.blocked.call_time == COUNTERS[case][-1].call_time
-    assert len(counterexample(violation).window) <= 4
+    assert len(serialize_violation(violation).window) <= 4
     assert not is_linearizable(violation.window, violation.judge)
     assert "not shown" in violation.sentence
 
 
 def test_summing_up_makes_no_contradiction(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.counter.SHORT", 0)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.counter.MAX_UNSUMMARIZED", 0)
     model, found = models.counter(), set()
     for seed in range(400):
         operations = [one for one in object_history(Random(seed), "counter", 7) if model.is_relevant(one)]
         if any(one.f == "read" for one in operations):
-            window, _ = summed_up(FailingWindow(operations, model), "", 0, Meter(Budget()))
-            found.add((is_linearizable(operations, model), window.judge is model))
+            window, _ = summarize_additions(Subhistory(operations, model), "", 0, Meter(Budget()))
+            found.add((is_linearizable(operations, model), window.model is model))
     assert found == {(True, True), (False, False)}
 
 
@@ -89,7 +89,7 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
 @pytest.mark.parametrize("engine", ["auto", "search"])
 @pytest.mark.parametrize("name", ["register", "kv"])
 def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, monkeypatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.loops_for", lambda *_: loops)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.select_backend", lambda *_: loops)
     monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_UNREAD", 4)
     write, read = ("put", "get") if name == "kv" else ("write", "read")
     operations = [*(op(write, 2 * n, 2 * n + 3, "ab"[n > 5]) for n in range(20)), op(read, 50, 51, result="a")]
@@ -109,8 +109,13 @@ def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, m
 
 def test_a_contradiction_does_not_wait_for_the_compiler(monkeypatch) -> None:
     pytest.importorskip("numba")
-    monkeypatch.setattr("splitbrain.checkers.jit.numba_backend.Compiled.has_search", False)
-    monkeypatch.setattr("splitbrain.checkers.jit.numba_backend.Compiled.memory", lambda *_: pytest.fail("compiled"))
+    monkeypatch.setattr(
+        "splitbrain.checkers.linearizability.search.kernels.compiled.FlatMemory.is_ready", lambda: False
+    )
+    monkeypatch.setattr(
+        "splitbrain.checkers.linearizability.search.kernels.compiled.FlatMemory.__init__",
+        lambda *_: pytest.fail("compiled"),
+    )
     searched = [op("write", n, 9, 1, key="b") for n in range(5)]
     refuted = [op("write", 0, 2, 1, key="a"), op("write", 1, 3, 2, key="a"), op("read", 4, 5, key="a")]
     result = check(refuted + searched, "register", all_keys=True, budget=Budget(seconds=1), clock=lambda: 0)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, check, models
-from splitbrain.checkers.linearizability.counterexample.matched_pairs import has_pairs, paired
+from splitbrain.checkers.linearizability.counterexample.matched_pairs import has_pairs, match_pairs
 from splitbrain.checkers.models import ILLEGAL
 
 LOCKS = ("mutex", "lock")
@@ -32,7 +32,7 @@ def correct(name, random, count, values=(1, 2), unfinished=0.0, reach=4):
 def test_a_valid_history_stays_valid_without_any_number_of_its_first_pairs(name, values):
     for seed in range(150):
         history = History.of_operations(correct(name, Random(seed), 10, values, 0.2, reach=1 + seed % 4))
-        pairs, unpaired = paired(history, models.get(name))
+        pairs, unpaired = match_pairs(history, models.get(name))
         for count in range(1, len(pairs) + 1):
             rest = history.part(sorted(set(unpaired).union(*pairs[count:])))
             assert check(rest, name, engine="reference").verdict != "invalid", seed

@@ -11,8 +11,8 @@ import pytest
 from splitbrain.checkers import ILLEGAL, Event, History, Model, Operation, Verdict, Violation, check, formats
 from splitbrain.checkers.history.describe import did
 from splitbrain.checkers.history.values import exact_key
-from splitbrain.checkers.linearizability.counterexample.minimize import by_value
-from splitbrain.checkers.linearizability.cuts import beginning_at, starts
+from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
+from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points
 from support.checker_oracle import is_linearizable
 from support.fuzz import made
 
@@ -40,12 +40,12 @@ def smaller(window: Sequence[Operation], judge: Model, blocked: Operation) -> It
         if anything or judge.is_read_only(one):
             yield [*window[:place], *window[place + 1 :]]
     if judge.overwrites:
-        for place in starts(history, blocked, judge):
-            part = beginning_at(history, place, judge)
+        for place in find_cut_points(history, blocked, judge):
+            part = cut_at(history, place, judge)
             if len(part) < len(window):
                 yield list(part)
     if judge.values_of is not None:
-        for group in by_value(history, judge.values_of):
+        for group in group_by_value(history, judge.values_of):
             yield [one for place, one in enumerate(window) if place not in group]
 
 

@@ -6,14 +6,14 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Model, Operation, check
-from splitbrain.checkers.linearizability.counterexample.serialize import MOST_BYTES, counterexample
+from splitbrain.checkers.linearizability.counterexample.serialize import MAX_VALUE_BYTES, serialize_violation
 from splitbrain.checkers.result import Counterexample
 
 
 def data_of(operations, model):
     result = check(History.of_operations(operations), model)
     assert result.violation is not None
-    return counterexample(result.violation)
+    return serialize_violation(result.violation)
 
 
 def one(number, f, value=None, result=None, **fields):
@@ -49,7 +49,7 @@ def test_an_order_of_operations_that_are_not_there_is_refused():
 def test_long_values_are_cut_and_that_is_said():
     elements = list(range(5_000))
     found = data_of([one(0, "add", 9_999), one(1, "read", result=elements)], "set")
-    assert len(msgspec.json.encode(found)) < 4 * MOST_BYTES
+    assert len(msgspec.json.encode(found)) < 4 * MAX_VALUE_BYTES
     assert found.blocked.cut == ("result",)
     assert found.blocked.result.startswith("[0, 1, 2")
     assert "more]" in found.blocked.text

@@ -7,7 +7,12 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.checkers import History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.linearizability.counterexample.value_graph import Edge, cycle, value_graph, with_writers
+from splitbrain.checkers.linearizability.counterexample.value_graph import (
+    Edge,
+    add_writers,
+    build_value_graph,
+    find_shortest_cycle,
+)
 from splitbrain.checkers.svg.document import svg
 from support.checker_oracle import register_history
 
@@ -40,10 +45,10 @@ CONTRADICTIONS = {
 def violation_of(operations: list[Operation], model: Model) -> tuple[list[Edge], str]:
     result = check(operations, model)
     assert result.violation is not None
-    told = with_writers(result.violation.window, result.violation.prefix, result.violation.judge)
-    graph = value_graph(told, result.violation.judge)
+    told = add_writers(result.violation.window, result.violation.prefix, result.violation.judge)
+    graph = build_value_graph(told, result.violation.judge)
     assert graph is not None
-    return cycle(graph), svg(result.violation)
+    return find_shortest_cycle(graph), svg(result.violation)
 
 
 @pytest.mark.parametrize("name", CONTRADICTIONS)
@@ -69,7 +74,7 @@ def test_a_linearizable_history_has_no_cycle_and_an_edge_is_what_real_time_says(
     for seed in range(2000):
         random = Random(seed)
         history = register_history(random, random.randint(1, 7), unique=True, blind_cas=False)
-        graph = value_graph(history.operations, model)
+        graph = build_value_graph(history.operations, model)
         if graph is None:
             continue
         for _, _, force in graph.edges(data=True):
@@ -78,14 +83,16 @@ def test_a_linearizable_history_has_no_cycle_and_an_edge_is_what_real_time_says(
             assert first is None or tied or first.return_rank < second.call_rank
         result = check(history, model)
         if result.verdict is Verdict.VALID:
-            assert not cycle(value_graph(History(result.witness or (), "h").operations, model) or graph)
+            assert not find_shortest_cycle(
+                build_value_graph(History(result.witness or (), "h").operations, model) or graph
+            )
             judged += 1
     assert judged > 300
 
 
 def test_values_written_twice_and_other_models_have_no_such_graph() -> None:
-    assert value_graph([write(1, 0, 1), write(1, 2, 3)], models.cas_register(0)) is None
-    assert value_graph([Operation(f="add", value=1, call_time=0, return_time=1)], models.get("counter")) is None
+    assert build_value_graph([write(1, 0, 1), write(1, 2, 3)], models.cas_register(0)) is None
+    assert build_value_graph([Operation(f="add", value=1, call_time=0, return_time=1)], models.get("counter")) is None
 
 
 def test_text_in_a_picture_is_escaped() -> None:

@@ -11,8 +11,8 @@ from splitbrain.checkers import Budget, Event, History, ModelError, Operation, V
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
-from splitbrain.checkers.linearizability.queue.encoding import rows_of
-from splitbrain.checkers.linearizability.witness import replay, replays_in_columns
+from splitbrain.checkers.linearizability.queue.encoding import encode_operations
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.checker_oracle import is_linearizable
 from support.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
 from support.reference_services import plain, service_history
@@ -49,7 +49,7 @@ def test_verdicts_witnesses_and_windows_agree_with_brute_force(name):
 @pytest.mark.slow
 def test_longer_histories_agree_with_the_search(loops):
     found = outcomes(range(600), 16, loops)
-    assert all(found[name, "linearized"] and found[name, "refuted"] for name in MODELS)
+    assert all(found[name, "linearizable"] and found[name, "not linearizable"] for name in MODELS)
     assert not any(found[name, "undecided"] for name in MODELS)
 
 
@@ -85,7 +85,7 @@ def test_an_unfinished_pop_is_saved_for_the_pop_that_cannot_wait(loops):
         ("push", 1, 0, 1), ("push", 2, 2, 3), ("pop", None, 4, None), ("pop", 1, 5, 20),
         ("push", 3, 6, 7), ("push", 4, 8, 9), ("pop", 3, 10, 11), ("pop", None, 12, None),
     )  # fmt: skip
-    for some, answer in ((operations, Answer.LINEARIZED), (operations[:-1], Answer.REFUTED)):
+    for some, answer in ((operations, Answer.LINEARIZABLE), (operations[:-1], Answer.NOT_LINEARIZABLE)):
         assert engine.decide(History.of_operations(some), models.stack(), Meter(Budget()), loops).answer is answer
     assert check(operations[:-1], "stack").verdict is Verdict.INVALID
 
@@ -157,7 +157,7 @@ def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch)
 
 @pytest.mark.parametrize("name", MODELS)
 def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.loops_for", lambda _: loops)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.select_backend", lambda _: loops)
     for seed in range(20):
         history = service_history(Random(seed), name, 4)
         for order in (*permutations(range(4)), *permutations(range(4), 3), (0, 1, 2, 3, 3)):
@@ -166,12 +166,14 @@ def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
                 for model in (PURE[name], MODELS[name], plain(name))
             )
             assert pure == mutable, (seed, order)
-            claim = Decision(Answer.LINEARIZED, "", order=order, rows=rows_of(history.operations, MODELS[name], loops))
-            assert pure <= replays_in_columns(claim, history, range(4), MODELS[name]) <= oracle, (seed, order)
+            claim = Decision(
+                Answer.LINEARIZABLE, "", order=order, rows=encode_operations(history.operations, MODELS[name], loops)
+            )
+            assert pure <= is_valid_columnar_witness(claim, history, range(4), MODELS[name]) <= oracle, (seed, order)
 
 
 @pytest.mark.parametrize("budget", [Budget(seconds=5), Budget(bytes=1000), Budget(steps=10)])
 def test_a_sweep_heeds_the_budget(loops, budget, monkeypatch):
-    monkeypatch.setattr(engine, "EVENTS_AT_ONCE", 10)
+    monkeypatch.setattr(engine, "EVENTS_PER_CALL", 10)
     history = History.of_operations(in_turn(*(("push", n) for n in range(100))))
-    assert engine.decide(history, models.stack(), Meter(budget, count().__next__), loops).answer is Answer.EXHAUSTED
+    assert engine.decide(history, models.stack(), Meter(budget, count().__next__), loops).answer is Answer.OUT_OF_BUDGET

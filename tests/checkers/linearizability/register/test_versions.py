@@ -7,7 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, Verdict, check, models, unfinished
-from splitbrain.checkers.linearizability.register.versions import contradiction
+from splitbrain.checkers.linearizability.register.versions import find_conflict
 from support.checker_oracle import is_linearizable, versioned_history
 from support.sweeps import sweep
 
@@ -51,7 +51,7 @@ def test_replies_that_tell_less_are_judged_as_brute_force_judges_them(first: int
         right = is_linearizable(relevant, model)
         result = check(history, model)
         assert result.verdict is (Verdict.VALID if right else Verdict.INVALID), seed
-        pair = contradiction(relevant)
+        pair = find_conflict(relevant)
         assert pair is None or not right
         for one, fate in unfinished(result, model):
             without = [other for other in relevant if other is not one]

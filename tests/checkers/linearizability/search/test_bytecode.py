@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
-from splitbrain.checkers.linearizability.search.dfs import DepthFirst
+from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
-from splitbrain.checkers.linearizability.search.scheduler import Frontier
+from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import (
@@ -59,20 +59,20 @@ def history_of(name, random):
 @pytest.mark.parametrize("name", INITIAL)
 def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, loops, monkeypatch):
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.vector_pool.LEAST_WORDS", 32
+        "splitbrain.checkers.linearizability.search.vector_pool.MIN_WORDS", 32
     )  # so that pools have to grow
-    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vector_pool.WORDS_AT_ONCE", 5)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vector_pool.COPY_CHUNK_WORDS", 5)
     for seed in range(200):
         history, model = history_of(name, Random(seed)), models.get(name, INITIAL[name] if seed % 2 else None)
         relevant = [one for one in history if model.is_relevant(one)]
-        states = VectorStates.of(history.columns, model, loops)
+        states = VectorStates.for_history(history.columns, model, loops)
         assert name == "multi-register" or states.state(FIRST) == model.initial
-        wide = Frontier(history.columns, states, loops).decide(Meter(Budget()))
-        deep = DepthFirst(history, model, states).go(10**6, Meter(Budget()))
+        wide = FrontierSearch(history.columns, states, loops).decide(Meter(Budget()))
+        deep = DepthFirstSearch(history, model, states).resume(10**6, Meter(Budget()))
         if is_linearizable(relevant, model):
             assert [replay(history.at(one.order), relevant, model) for one in (wide, deep)] == [None, None], seed
         else:
-            assert wide.answer is deep.answer is Answer.REFUTED, seed
+            assert wide.answer is deep.answer is Answer.NOT_LINEARIZABLE, seed
             assert wide.core or wide.blocked == deep.blocked, seed
 
 
@@ -83,11 +83,13 @@ def test_operations_on_both_sides_of_the_end_of_a_word(idle, loops):
     for seed in range(120):
         few = register_history(Random(seed), 8).operations
         history = History.of_operations([*waiting, *few])
-        found = Frontier(history.columns, VectorStates.of(history.columns, model, loops), loops).decide(Meter(Budget()))
+        found = FrontierSearch(history.columns, VectorStates.for_history(history.columns, model, loops), loops).decide(
+            Meter(Budget())
+        )
         if is_linearizable(few, model):
             assert replay(history.at(found.order), history.operations, model) is None, seed
         else:
-            assert found.answer is Answer.REFUTED, seed
+            assert found.answer is Answer.NOT_LINEARIZABLE, seed
 
 
 def test_sets_larger_than_a_word_and_sums_larger_than_a_word(loops):
@@ -108,9 +110,9 @@ def test_a_prefix_knows_nothing_of_later_replies(name, loops):
         whole = History.of_operations(replace(one, version=random.choice([None, one.version])) for one in operations)
         assert len(whole.columns.kind) == len(whole)  # so that its prefixes inherit its kinds
         for prefix in (whole.prefix(place) for place, one in enumerate(whole) if one.returned):
-            states = VectorStates.of(prefix.columns, model, loops)
-            answer = Frontier(prefix.columns, states, loops).answer(Meter(Budget()))
-            assert (answer is Answer.LINEARIZED) == is_linearizable([*filter(model.is_relevant, prefix)], model), seed
+            states = VectorStates.for_history(prefix.columns, model, loops)
+            answer = FrontierSearch(prefix.columns, states, loops).answer(Meter(Budget()))
+            assert (answer is Answer.LINEARIZABLE) == is_linearizable([*filter(model.is_relevant, prefix)], model), seed
 
 
 def test_a_search_that_gives_up_does_not_print_huge_states():

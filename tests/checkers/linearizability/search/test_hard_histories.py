@@ -95,7 +95,7 @@ def test_partition_is_decided_exactly(made: "type[with_blind_cas]") -> None:
     for numbers, bins in instances(16, 5):
         truth = splits(numbers, [sum(numbers) // bins] * bins)
         answer = judged(made(numbers, bins), model, Meter(Budget()))
-        assert answer is (Answer.LINEARIZED if truth else Answer.REFUTED), (numbers, bins)
+        assert answer is (Answer.LINEARIZABLE if truth else Answer.NOT_LINEARIZABLE), (numbers, bins)
 
 
 @pytest.mark.parametrize("made", [with_blind_cas, with_a_counter])
@@ -105,7 +105,10 @@ def test_partition_within_a_budget_is_exact_or_unknown(made: "type[with_blind_ca
     for numbers, bins in instances(6, 9):
         truth = splits(numbers, [sum(numbers) // bins] * bins)
         answer = judged(made(numbers, bins), model, Meter(Budget(steps=steps)))
-        assert answer in (Answer.EXHAUSTED, Answer.LINEARIZED if truth else Answer.REFUTED), (numbers, bins)
+        assert answer in (Answer.OUT_OF_BUDGET, Answer.LINEARIZABLE if truth else Answer.NOT_LINEARIZABLE), (
+            numbers,
+            bins,
+        )
 
 
 def explosive(count: int, reads: int = 0) -> list[Operation]:

@@ -8,12 +8,12 @@ from splitbrain.checkers import Budget, History, Operation, Verdict, check, mode
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, Texts, encode
 from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.jit.backend import Loops
-from splitbrain.checkers.jit.loader import compiled, interpreted
+from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions
-from splitbrain.checkers.linearizability.search.scheduler import Frontier
-from splitbrain.checkers.linearizability.search.state_strings import FIRST_NODES, TextStates
+from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.state_strings import INITIAL_NODES, StringStates
 from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets, keyed_text_history
 from support.sweeps import sweep
@@ -31,21 +31,21 @@ def operation(f: str, text: object, call: int, back: int | None, *, key: str = "
     )  # fmt: skip
 
 
-def search(history: History, loops: Loops, model: models.Model = KV) -> Frontier:
+def search(history: History, loops: Backend, model: models.Model = KV) -> FrontierSearch:
     """All keys of the history laid out for one search."""
-    texts = TextStates.of(history, model, loops)
+    texts = StringStates.for_history(history, model, loops)
     assert texts is not None
-    return Frontier(history.columns, texts, loops, by_key=True)
+    return FrontierSearch(history.columns, texts, loops, by_key=True)
 
 
-def of_key(found: Frontier, place: int, meter: Meter | None = None) -> Decision:
+def of_key(found: FrontierSearch, place: int, meter: Meter | None = None) -> Decision:
     """What the search says of the key at that place."""
-    decision = found.of_key(place, meter or Meter(Budget()))
+    decision = found.decide_key(place, meter or Meter(Budget()))
     assert decision is not None
     return decision
 
 
-def decided(history: History, loops: Loops, model: models.Model = KV) -> list[tuple[History, Decision]]:
+def decided(history: History, loops: Backend, model: models.Model = KV) -> list[tuple[History, Decision]]:
     """Each key's history and what the search of all keys says of it."""
     found = search(history, loops, model)
     return [(part, of_key(found, place)) for place, part in enumerate(history.by_key())]
@@ -53,16 +53,16 @@ def decided(history: History, loops: Loops, model: models.Model = KV) -> list[tu
 
 @pytest.mark.parametrize("seeds", sweep([range(300), range(300, 1500)], few=1), ids=str)
 @pytest.mark.parametrize("initial", ["", "ab"])
-def test_all_keys_at_once_agree_with_brute_force(loops: Loops, initial: str, seeds: range) -> None:
+def test_all_keys_at_once_agree_with_brute_force(loops: Backend, initial: str, seeds: range) -> None:
     model, said = models.get("kv", initial), {True: 0, False: 0}
     for seed in seeds:
         history = keyed_text_history(Random(seed), Random(seed).randint(1, 14), initial)
-        if TextStates.of(history, model, loops) is None:
+        if StringStates.for_history(history, model, loops) is None:
             continue
         for part, decision in decided(history, loops, model):
             operations = [one for one in part if model.is_relevant(one)]
             linearizable = by_subsets(operations, model)
-            assert (decision.answer is Answer.LINEARIZED) == linearizable, seed
+            assert (decision.answer is Answer.LINEARIZABLE) == linearizable, seed
             said[linearizable] += 1
             if linearizable:
                 assert replay([part.operations[place] for place in decision.order], operations, model) is None, seed
@@ -71,12 +71,12 @@ def test_all_keys_at_once_agree_with_brute_force(loops: Loops, initial: str, see
     assert min(said.values()) > len(seeds) // 15
 
 
-def test_the_answer_is_that_of_the_first_key_that_has_no_linearization(loops: Loops) -> None:
+def test_the_answer_is_that_of_the_first_key_that_has_no_linearization(loops: Backend) -> None:
     good = [operation("append", "a", 0, 1, key="x"), operation("get", "a", 2, 3, key="x")]
     bad = [operation(f, "a", 4 + n, 4 + n, key="y") for n, f in enumerate(["append", "append", "get"])]
     late = [operation("append", "b", 10 + n, 10 + n, key="z") for n in range(4)]
     found = search(History.of_operations([*late, *good, *bad]), loops)
-    assert [found.answer(Meter(Budget())) for _ in range(2)] == [Answer.REFUTED] * 2
+    assert [found.answer(Meter(Budget())) for _ in range(2)] == [Answer.NOT_LINEARIZABLE] * 2
     first, second, third = [of_key(found, place) for place in range(3)]
     assert list(first.order) == [0, 1]
     assert (second.blocked, second.states) == (2, (UNSEEN,))
@@ -87,19 +87,19 @@ HIDDEN = [operation("append", "z", 0, 1)]  # no get sees it
 
 
 @pytest.mark.parametrize("seen", ["p", "px"])
-def test_an_append_that_nobody_sees_may_take_place_before_a_put_or_after_it(loops: Loops, seen: str) -> None:
+def test_an_append_that_nobody_sees_may_take_place_before_a_put_or_after_it(loops: Backend, seen: str) -> None:
     history = History.of_operations(
         [*HIDDEN, operation("append", "x", 2, 9), operation("put", "p", 3, 4), operation("get", seen, 10, 11)]
     )
     [(part, decision)] = decided(history, loops)
-    assert decision.answer is Answer.LINEARIZED
+    assert decision.answer is Answer.LINEARIZABLE
     assert replay([part.operations[place] for place in decision.order], part.operations, KV) is None
 
 
-def test_nothing_but_a_put_ends_what_nobody_sees(loops: Loops) -> None:
+def test_nothing_but_a_put_ends_what_nobody_sees(loops: Backend) -> None:
     history = History.of_operations([*HIDDEN, operation("append", "x", 2, 9), operation("get", "x", 10, 11)])
     [(_, decision)] = decided(history, loops)
-    assert decision.answer is Answer.REFUTED
+    assert decision.answer is Answer.NOT_LINEARIZABLE
 
 
 @pytest.mark.parametrize(
@@ -114,25 +114,25 @@ def test_nothing_but_a_put_ends_what_nobody_sees(loops: Loops) -> None:
     ],
 )
 def test_texts_are_equal_if_and_only_if_their_characters_are(
-    loops: Loops, written: list[str], seen: str, valid: bool
+    loops: Backend, written: list[str], seen: str, valid: bool
 ) -> None:
     appends = [operation("append", text, 2 * n, 2 * n) for n, text in enumerate(written)]
     [(_, decision)] = decided(History.of_operations([*appends, operation("get", seen, 90, 91)]), loops)
-    assert (decision.answer is Answer.LINEARIZED) == valid
+    assert (decision.answer is Answer.LINEARIZABLE) == valid
 
 
-def test_the_trie_grows(loops: Loops) -> None:
-    long = "a" * (FIRST_NODES // 2)
+def test_the_trie_grows(loops: Backend) -> None:
+    long = "a" * (INITIAL_NODES // 2)
     steps = [("put", long), ("append", long), ("append", "b"), ("get", long + long + "b")]
     operations = [operation(f, text, n, n, key=key) for key in "xy" for n, (f, text) in enumerate(steps)]
     said = [decision.answer for _, decision in decided(History.of_operations(operations), loops)]
-    assert said == [Answer.LINEARIZED] * 2
+    assert said == [Answer.LINEARIZABLE] * 2
 
 
 @pytest.mark.parametrize(("f", "text"), [("append", 1), ("put", 1), ("get", None)])
 def test_what_is_no_text_is_left_to_the_model(f: str, text: object) -> None:
     history = History.of_operations([operation("append", "a", 0, 1), operation(f, text, 2, 3)])
-    assert TextStates.of(history, KV, interpreted()) is None
+    assert StringStates.for_history(history, KV, get_python_backend()) is None
     assert check(history, KV).verdict is (Verdict.INVALID if f == "get" else Verdict.VALID)
 
 
@@ -150,18 +150,18 @@ def test_a_key_with_too_much_open_is_left_to_the_interpreted_loops() -> None:
     history = History.of_operations([*crowd, operation("get", "a", 100, 101, key="x"), *alone])
     for engine in ("auto", "search"):
         judgement = KeyDecisions(history, KV, engine, Meter(Budget()), load=True)
-        assert judgement.answer is Answer.LINEARIZED
-        assert [decision.answer for _, decision in judgement] == [Answer.LINEARIZED] * 2
+        assert judgement.answer is Answer.LINEARIZABLE
+        assert [decision.answer for _, decision in judgement] == [Answer.LINEARIZABLE] * 2
 
 
 def test_a_spent_budget_says_how_far_it_got_on_each_key() -> None:
-    loops = compiled() or interpreted()
+    loops = load_numba_backend() or get_python_backend()
     open_at_once = [operation("append", "a" * n, n, 50 + n, key=key) for key in "xy" for n in range(1, 16)]
     history = History.of_operations([*open_at_once, *(operation("get", "a" * 60, 20, 30, key=key) for key in "xy")])
     meter = Meter(Budget(steps=5))
     found = search(history, loops)
     both = [of_key(found, place, meter) for place in range(2)]
-    assert [decision.answer for decision in both] == [Answer.EXHAUSTED] * 2
+    assert [decision.answer for decision in both] == [Answer.OUT_OF_BUDGET] * 2
     assert both[0].progress.endswith("configurations")
 
 

@@ -1,7 +1,7 @@
-"""The rule that a violation breaks, and its shape: what two violations of the same bug have in common.
+"""Name the rule that a violation breaks, and its shape: what two violations caused by the same bug have in common.
 
 Signatures are made from these, and baselines store signatures, so the answer for a given violation must not change.
-Neither contains what chance decides: keys, values, times, processes or error messages.
+Neither contains anything that varies by chance: keys, values, times, processes or error messages.
 """
 
 from splitbrain.checkers.anomalies.classify import VERSIONED_REGISTERS
@@ -14,10 +14,10 @@ from splitbrain.checkers.result import AnomalyName, Violation
 VERSION_GOES_BACK = "a version goes back"
 
 
-def broken_rule(violation: Violation) -> BrokenRule:
+def find_violated_rule(violation: Violation) -> BrokenRule:
     """Return the rule about versions that the violation breaks, or the name of its anomaly if that says more."""
     anomaly, blocked = violation.anomaly, violation.blocked
-    kind, model = _kind(blocked), violation.source.model if violation.source else None
+    kind, model = _describe_kind(blocked), violation.source.model if violation.source else None
     if anomaly is not AnomalyName.LOST_WRITE and (rule := legacy_rule(violation).rule) != UNEXPLAINED:
         return BrokenRule(rule, kind)
     if anomaly is AnomalyName.STALE_READ and model is not None and model.datatype in VERSIONED_REGISTERS:
@@ -27,11 +27,11 @@ def broken_rule(violation: Violation) -> BrokenRule:
     if model is not None and isinstance(model.step, BuiltInStep):
         return BrokenRule(UNEXPLAINED, kind)
     # Nothing is known about this model's anomalies, so the other operations have to tell them apart.
-    others = sorted({_kind(op) for op in violation.rows if op.returned and op.call_rank != blocked.call_rank})
+    others = sorted({_describe_kind(op) for op in violation.rows if op.returned and op.call_rank != blocked.call_rank})
     return BrokenRule(UNEXPLAINED, f"{kind} after {', '.join(others)}" if others else kind)
 
 
-def _kind(op: Operation) -> str:
+def _describe_kind(op: Operation) -> str:
     """Return the name of the operation, with its outcome if that is a failure, or no value where one is expected."""
     if op.status == "fail":
         return f"{op.f} {'mismatch' if op.error == 'mismatch' else 'failed'}"

@@ -9,12 +9,12 @@ from dataclasses import replace
 
 from msgspec import UNSET, structs
 
+from splitbrain.checkers.all_violations import Violations, find_all_violations
 from splitbrain.checkers.anomalies.classify import LOSSES
-from splitbrain.checkers.anomalies.find_all import Violations, find_all_violations
+from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Meter, SpentError, paced, paced_by
 from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.display import shown_key
-from splitbrain.checkers.linearizability.check import check
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Isolation, Verdict, Violation

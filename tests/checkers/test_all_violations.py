@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, models
-from splitbrain.checkers.anomalies.find_all import find_all_violations
-from splitbrain.checkers.anomalies.lost_transaction_writes import find_lost_writes
+from splitbrain.checkers.all_violations import find_all_violations
+from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.violated_rule import broken_rule
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
+from splitbrain.checkers.lost_transaction_writes import find_lost_writes
 
 
 def sequence(text, key=None):
@@ -33,8 +33,8 @@ def rules(ops, model, fault_times=()):
     violations, is_complete = find_all_violations(check(ops, model), Meter(Budget()), fault_times)
     assert is_complete
     for violation in violations:
-        assert search(violation.window, violation.judge, Meter(Budget())).answer is Answer.REFUTED
-    return [broken_rule(violation).rule for violation in violations]
+        assert search(violation.window, violation.judge, Meter(Budget())).answer is Answer.NOT_LINEARIZABLE
+    return [find_violated_rule(violation).rule for violation in violations]
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_every_key_is_checked():
 
 def test_the_rule_of_a_custom_model_has_no_results_or_errors():
     model = Model("odd", 0, lambda state, op: state if op.result % 2 else models.ILLEGAL)
-    shapes = {broken_rule(check(sequence(f"draw -> {number}"), model).violation) for number in (2, 4)}
+    shapes = {find_violated_rule(check(sequence(f"draw -> {number}"), model).violation) for number in (2, 4)}
     assert shapes == {("no order explains it", "draw")}
 
 

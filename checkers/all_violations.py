@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from splitbrain.checkers.anomalies.classify import Diagnoser, KeyAnomalies
 from splitbrain.checkers.anomalies.legacy_rule import BrokenRule
+from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
+from splitbrain.checkers.api import check_source
 from splitbrain.checkers.budget import Meter, SpentError, paced_by
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linearizability.check import anything_completed, check_source
-from splitbrain.checkers.linearizability.counterexample.violated_rule import broken_rule
+from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.validation import guarded
 from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource
@@ -67,7 +68,7 @@ class _Search:
         for _ in range(MAX_ROUNDS):
             if violation is None:
                 history = History(remainder.ops, self._source.history.source)
-                if not anything_completed(history, remainder.model):
+                if not has_completed_operation(history, remainder.model):
                     return
                 meter = self._meter.part(steps=MAX_STEPS_PER_ROUND + MAX_STEPS_PER_OPERATION * len(history))
                 result = check_source(ViolationSource(history, guarded(remainder.model), self._source.survey), meter)
@@ -76,6 +77,6 @@ class _Search:
                 if (violation := result.violation) is None:
                     break
             violation = self.diagnoser.diagnose(replace(violation, source=self._source))
-            self.violations.setdefault(broken_rule(violation), violation)
+            self.violations.setdefault(find_violated_rule(violation), violation)
             remainder, violation = anomalies.remove(violation, remainder), None
         self.is_complete = False

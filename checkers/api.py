@@ -1,0 +1,272 @@
+"""The entry points `check` and `check_versions`: validate the input, then check linearizability or isolation."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from operator import attrgetter
+
+from splitbrain.checkers import models
+from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter, PausableClock, SpentError, paced_by
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.columns import LazyOperations
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.operation import Event, HistoryError, Operation
+from splitbrain.checkers.linearizability.check import build_timeout_result, check_keys
+from splitbrain.checkers.linearizability.dispatch import (
+    is_automatic,
+    require_engine,
+)
+from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.mistyped_replies import TypedCheck
+from splitbrain.checkers.models import Illegal, Model, ModelError, State
+from splitbrain.checkers.models.normalize_replies import translated
+from splitbrain.checkers.models.queue_drain import DRAIN, ending_last, reordered
+from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
+from splitbrain.checkers.models.type_mismatch import ReplySurvey, ReplyTypes
+from splitbrain.checkers.models.validation import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
+from splitbrain.checkers.result import Result, Verdict, ViolationSource
+
+MAX_DIAGNOSED_OPERATIONS = 10_000
+MAX_PROBED_STATES = 5
+SHARED_STATE_STEPS, SHARED_STATE_STEPS_PER_OPERATION = 50_000, 10  # to check again with one state for all keys
+
+
+def check(
+    history: History | Iterable[Operation] | Iterable[Event],
+    model: Model | str,
+    *,
+    budget: Budget = Budget(),  # noqa: B008  (frozen)
+    engine: str = "auto",
+    all_keys: bool = False,
+    clock: Clock = MONOTONIC,
+    meter: Meter | None = None,
+    isolation: str | None = None,
+    survey: ReplySurvey | None = None,
+) -> Result:
+    """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
+
+    Keys are checked separately if the model allows it, the smallest first. The check stops at the first violation
+    unless `all_keys`. The budget applies to the whole check, except for the time that numba takes to compile. A `meter`
+    that is already running replaces `budget` and `clock`, so that the time spent reading the history counts as well.
+    Events are ordered as by `History.of_events`.
+
+    Transactions of `list-append` and `rw-register` are checked against an `isolation` level, by default
+    strict-serializable.
+
+    Whether a reply of the wrong type is corrupt depends on the other replies. To check a part of a history, pass the
+    `survey` of the whole.
+
+    Raises HistoryError or ModelError for input that cannot be checked.
+    """
+    require_engine(engine)
+    model = models.get(model) if isinstance(model, str) else model
+    if not isinstance(model, Model):
+        raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
+    meter = meter or Meter(budget, PausableClock(clock))
+    try:
+        with paced_by(meter):
+            history = _to_history(history)
+            return _check_with_model(history, model, engine, all_keys, meter, isolation, survey)
+    except SpentError as error:
+        return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
+
+
+def _check_with_model(
+    history: History,
+    model: Model,
+    engine: str,
+    all_keys: bool,
+    meter: Meter,
+    isolation: str | None,
+    survey: ReplySurvey | None,
+) -> Result:
+    """Run the check that the model needs, with its validation before and after the engines."""
+    if has_isolation_levels(model) and is_automatic(engine):
+        return _check_transactions(history, model, isolation, meter)
+    if isolation is not None:
+        what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
+        raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
+    if is_ours(model.step):
+        history = translated(history, model)
+    unguarded, model = model, guarded(model)
+    _require_known_operations(history, model)
+    with mistakes_named(model, history):
+        source = ViolationSource(history, model, survey or ReplySurvey(history, unguarded))
+        result = _diagnose_violation(check_source(source, meter, engine, all_keys))
+        if isinstance(model.step, UserStep):
+            with suppress(SpentError):  # the verdict stands without it
+                probe(model, history.columns.kinds, _sample_states(result, model))
+            if model.step.may_span_keys and len(history.columns.keys) > 1:
+                return _verify_key_independence(result, history, model, engine, meter)
+        if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
+            return _verify_drain_order(result, history, model, engine, meter)
+        return result
+
+
+def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", all_keys: bool = False) -> Result:
+    """Check a history that has been validated against its wrapped model. The violation has no `anomaly` yet."""
+    history, model, survey = source
+    if isinstance(model.step, BuiltInStep):
+        untyped = partial(check_keys, model=model, engine=engine, meter=meter)
+        types = ReplyTypes(survey, model)
+        typed = TypedCheck(history, model, types, meter, lambda part, every: untyped(part, all_keys=every))
+        result = typed.check_linearizability(all_keys)
+    else:
+        result = check_keys(history, model, engine, all_keys, meter)
+    return result if result.violation is None else result.with_violation(replace(result.violation, source=source))
+
+
+def _diagnose_violation(result: Result) -> Result:
+    """Return the result with the anomaly of its violation named, unless that would take longer than the check."""
+    violation = result.violation
+    if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+        return result
+    from splitbrain.checkers.anomalies.classify import Diagnoser
+
+    with suppress(SpentError):
+        return result.with_violation(Diagnoser(violation.source).diagnose(violation))
+    return result
+
+
+def _check_transactions(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:
+    """Check a history of transactions against an isolation level."""
+    from splitbrain.checkers.transactions.check import check_isolation
+
+    name, types = built_in_name(model), ReplyTypes(ReplySurvey(history, model), model)
+    typed = TypedCheck(history, model, types, meter, lambda part, _: check_isolation(part, name, isolation, meter))
+    return typed.check_isolation(isolation)
+
+
+def _verify_drain_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
+    """Return the result, changed to unknown unless some witness has each drain's dequeues in the order reported."""
+    has_order = "unordered-queue" not in (model.name, model.datatype)
+
+    def find_misplaced_dequeue(valid: Result) -> Operation | None:
+        return next(reordered((op for part in valid.keys or (valid,) for op in part.witness or ()), has_order), None)
+
+    has_drains = DRAIN in map(attrgetter("recorded_as"), history.operations)
+    if result.verdict is not Verdict.VALID or not has_drains or (dequeue := find_misplaced_dequeue(result)) is None:
+        return result
+    for stricter in ending_last(history):
+        other = check_keys(stricter, model, engine, False, meter)
+        if other.verdict is Verdict.VALID and find_misplaced_dequeue(other) is None:
+            return other
+    claim = f"got its values{' in this order' * has_order} before it found the queue empty"
+    problem = f"this drain overlaps other operations, and it was not confirmed that it {claim}"
+    reason = f"{history.where(dequeue)}: {problem}; record each dequeue"
+    return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, question=reason)
+
+
+def _verify_key_independence(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
+    """Return the result of a check by key if the verdict is the same when all keys share one state.
+
+    Raises ModelError if the verdicts differ, since only the author of the model knows which is intended.
+    """
+    shared = replace(model, per_key=False)
+    if result.verdict is Verdict.VALID and replay(_interleave_witnesses(result), history.operations, shared) is None:
+        return result
+    limited_meter = meter.part(
+        steps=meter.at_most(SHARED_STATE_STEPS + SHARED_STATE_STEPS_PER_OPERATION * len(history))
+    )
+    whole = check_keys(history, shared, engine, False, limited_meter).verdict
+    if whole is result.verdict:
+        return result
+    by_key = f"{result.verdict} if each key has a state of its own"
+    advice = "say per_key=True or per_key=False in Model(...)"
+    if Verdict.UNKNOWN in (whole, result.verdict):
+        reason = f"the step reads `operation.key`: {by_key}, and {whole} if all share one; {advice}"
+        return replace(result, verdict=Verdict.UNKNOWN, reason=reason, violation=None, witness=None)
+    raise ModelError(
+        f"model {model.name}: its step reads `operation.key`, so keys may share a state. This history is {by_key}, and "
+        f"{whole} if all share one; {advice}"
+    )
+
+
+def _interleave_witnesses(result: Result) -> list[Operation]:
+    """Return the witnesses of all keys as one order, each operation as early as its own witness allows."""
+    ranked: list[tuple[int, Operation]] = []
+    for part in result.keys:
+        latest = -1
+        for operation in part.witness or ():
+            latest = max(latest, operation.call_rank)
+            ranked.append((latest, operation))
+    ranked.sort(key=lambda entry: entry[0])
+    return [operation for _, operation in ranked]
+
+
+def check_versions(
+    history: History,
+    initial: object = None,
+    *,
+    budget: Budget = Budget(),  # noqa: B008  (frozen)
+    engine: str = "auto",
+    all_keys: bool = False,
+    meter: Meter | None = None,
+    survey: ReplySurvey | None = None,
+) -> tuple[str, Result]:
+    """Check registers whose versions either count updates or merely increase. Return the model's name and the result.
+
+    A history is invalid only if it contradicts both interpretations.
+    """
+    meter = meter or Meter(budget, PausableClock())
+    counting, growing = models.versioned_register(initial), models.revision_register(initial)
+    result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
+    if result.verdict is not Verdict.INVALID:
+        return counting.name, result
+    other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
+    with suppress(SpentError), paced_by(meter):
+        if other.verdict is Verdict.INVALID and models.may_be_counts(history):
+            return counting.name, result
+    return growing.name, other
+
+
+def _to_history(history: History | Iterable[Operation] | Iterable[Event]) -> History:
+    """Convert operations or events to a History. Raises HistoryError for anything else."""
+    if isinstance(history, History):
+        return history
+    if isinstance(history, str | bytes) or not isinstance(history, Iterable):
+        raise HistoryError(
+            f"{history!r} is not a history; pass operations or events, or read a file with `formats.read`"
+        )
+    items = list(history)
+    operations = [item for item in items if isinstance(item, Operation)]
+    events = [item for item in items if isinstance(item, Event)]
+    if len(operations) == len(items):
+        return History.of_operations(operations)
+    if len(events) == len(items):
+        return History.of_events(events)
+    expected_type = Event if isinstance(items[0], Event) else Operation
+    index, other = next((index, item) for index, item in enumerate(items) if not isinstance(item, expected_type))
+    raise HistoryError(f"history: item {index} is {other!r}; expected a list of Operation or of Event")
+
+
+def _sample_states(result: Result, model: Model) -> Iterator[State]:
+    """Yield a few states of the model: the initial state, and the first ones along a witness."""
+    state: State | Illegal = model.initial
+    yield model.initial
+    for op in ((result.keys or (result,))[0].witness or ())[:MAX_PROBED_STATES]:
+        state = model.step(state, op)
+        if isinstance(state, Illegal):
+            return
+        yield state
+
+
+def _require_known_operations(history: History, model: Model) -> None:
+    """Raise ModelError for the first operation that the model does not know, or that has a malformed argument."""
+    if not model.operations:
+        return
+    for operation in history.columns.examples:
+        if operation.f not in model.operations:
+            names = ", ".join(sorted(model.operations))
+            where = history.where(operation)
+            raise ModelError(f"{where}: model {model.name} has no operation {operation.f!r}; it has {names}")
+    if not (model.single_value or model.versioned):
+        return
+    operations = history.operations
+    examples: Iterable[Operation] = history.columns.examples
+    if isinstance(operations, RecordedOperations):
+        examples = operations.without_simple_pair("cas")
+    for operation in examples:
+        if operation.f == "cas" and not (isinstance(operation.value, tuple) and len(operation.value) == 2):
+            raise ModelError(f"{history.where(operation)}: cas takes [old, new], not {operation.value!r}")
