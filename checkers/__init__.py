@@ -8,7 +8,7 @@
     ]
     print(check(operations, models.register(initial=0)).render())
 
-Knows nothing of clusters, and works on anybody's histories.
+This package does not depend on the test harness, and accepts histories from any source.
 """
 
 from importlib import import_module

@@ -12,11 +12,11 @@ from splitbrain.checkers.anomalies.classify import Diagnoser, KeyAnomalies
 from splitbrain.checkers.anomalies.legacy_rule import BrokenRule
 from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
 from splitbrain.checkers.api import check_source
-from splitbrain.checkers.budget import Meter, SpentError, paced_by
+from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.validation import guarded
+from splitbrain.checkers.models.validation import wrap_model
 from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource
 
 MAX_ROUNDS = 10
@@ -44,12 +44,12 @@ def find_all_violations(result: Result, meter: Meter, fault_times: Sequence[floa
     valid_keys = {part.key for part in result.keys if part.verdict is Verdict.VALID}
     search = _Search(first.source, meter, fault_times)
     try:
-        with paced_by(meter):
+        with interruptible_by(meter):
             search.check_key(search.diagnoser.keys[first.key], first)
             for key, anomalies in search.diagnoser.keys.items():
                 if key != first.key and key not in valid_keys:
                     search.check_key(anomalies)
-    except (SpentError, ModelError):  # a user's model may reject what no engine had reached before
+    except (BudgetExceededError, ModelError):  # a user's model may reject what no engine had reached before
         search.is_complete = False
     return Violations(list(search.violations.values()) or [first], search.is_complete)
 
@@ -71,7 +71,7 @@ class _Search:
                 if not has_completed_operation(history, remainder.model):
                     return
                 meter = self._meter.part(steps=MAX_STEPS_PER_ROUND + MAX_STEPS_PER_OPERATION * len(history))
-                result = check_source(ViolationSource(history, guarded(remainder.model), self._source.survey), meter)
+                result = check_source(ViolationSource(history, wrap_model(remainder.model), self._source.survey), meter)
                 if result.verdict is Verdict.VALID:
                     return
                 if (violation := result.violation) is None:

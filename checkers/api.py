@@ -7,7 +7,15 @@ from functools import partial
 from operator import attrgetter
 
 from splitbrain.checkers import models
-from splitbrain.checkers.budget import MONOTONIC, Budget, Clock, Meter, PausableClock, SpentError, paced_by
+from splitbrain.checkers.budget import (
+    MONOTONIC,
+    Budget,
+    BudgetExceededError,
+    Clock,
+    Meter,
+    PausableClock,
+    interruptible_by,
+)
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
@@ -20,11 +28,18 @@ from splitbrain.checkers.linearizability.dispatch import (
 from splitbrain.checkers.linearizability.witness import replay
 from splitbrain.checkers.mistyped_replies import TypedCheck
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.normalize_replies import translated
-from splitbrain.checkers.models.queue_drain import DRAIN, ending_last, reordered
+from splitbrain.checkers.models.normalize_replies import normalize_history
+from splitbrain.checkers.models.queue_drain import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
 from splitbrain.checkers.models.type_mismatch import ReplySurvey, ReplyTypes
-from splitbrain.checkers.models.validation import BuiltInStep, UserStep, guarded, is_ours, mistakes_named, probe
+from splitbrain.checkers.models.validation import (
+    BuiltInStep,
+    UserStep,
+    is_built_in,
+    probe_step,
+    report_model_errors,
+    wrap_model,
+)
 from splitbrain.checkers.result import Result, Verdict, ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000
@@ -65,10 +80,10 @@ def check(
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
     meter = meter or Meter(budget, PausableClock(clock))
     try:
-        with paced_by(meter):
+        with interruptible_by(meter):
             history = _to_history(history)
             return _check_with_model(history, model, engine, all_keys, meter, isolation, survey)
-    except SpentError as error:
+    except BudgetExceededError as error:
         return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
 
 
@@ -87,16 +102,16 @@ def _check_with_model(
     if isolation is not None:
         what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
         raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
-    if is_ours(model.step):
-        history = translated(history, model)
-    unguarded, model = model, guarded(model)
+    if is_built_in(model.step):
+        history = normalize_history(history, model)
+    unguarded, model = model, wrap_model(model)
     _require_known_operations(history, model)
-    with mistakes_named(model, history):
+    with report_model_errors(model, history):
         source = ViolationSource(history, model, survey or ReplySurvey(history, unguarded))
         result = _diagnose_violation(check_source(source, meter, engine, all_keys))
         if isinstance(model.step, UserStep):
-            with suppress(SpentError):  # the verdict stands without it
-                probe(model, history.columns.kinds, _sample_states(result, model))
+            with suppress(BudgetExceededError):  # the verdict stands without it
+                probe_step(model, history.columns.kinds, _sample_states(result, model))
             if model.step.may_span_keys and len(history.columns.keys) > 1:
                 return _verify_key_independence(result, history, model, engine, meter)
         if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
@@ -124,7 +139,7 @@ def _diagnose_violation(result: Result) -> Result:
         return result
     from splitbrain.checkers.anomalies.classify import Diagnoser
 
-    with suppress(SpentError):
+    with suppress(BudgetExceededError):
         return result.with_violation(Diagnoser(violation.source).diagnose(violation))
     return result
 
@@ -143,12 +158,15 @@ def _verify_drain_order(result: Result, history: History, model: Model, engine: 
     has_order = "unordered-queue" not in (model.name, model.datatype)
 
     def find_misplaced_dequeue(valid: Result) -> Operation | None:
-        return next(reordered((op for part in valid.keys or (valid,) for op in part.witness or ()), has_order), None)
+        return next(
+            find_reordered_dequeues((op for part in valid.keys or (valid,) for op in part.witness or ()), has_order),
+            None,
+        )
 
     has_drains = DRAIN in map(attrgetter("recorded_as"), history.operations)
     if result.verdict is not Verdict.VALID or not has_drains or (dequeue := find_misplaced_dequeue(result)) is None:
         return result
-    for stricter in ending_last(history):
+    for stricter in stricter_drain_histories(history):
         other = check_keys(stricter, model, engine, False, meter)
         if other.verdict is Verdict.VALID and find_misplaced_dequeue(other) is None:
             return other
@@ -215,7 +233,7 @@ def check_versions(
     if result.verdict is not Verdict.INVALID:
         return counting.name, result
     other = check(history, growing, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
-    with suppress(SpentError), paced_by(meter):
+    with suppress(BudgetExceededError), interruptible_by(meter):
         if other.verdict is Verdict.INVALID and models.may_be_counts(history):
             return counting.name, result
     return growing.name, other

@@ -1,7 +1,7 @@
 """Budgets, and the meter that counts work against them.
 
-The default clock is named here and nowhere else in `checkers`. Every search takes a meter, so that tests can pass a
-clock of their own. A mere pass over a long history takes none, and is `paced` instead.
+This is the only module in `checkers` that names the default clock. Every search takes a meter, so tests can inject
+their own clock. A linear pass over a long history takes no meter, and iterates through `interruptible` instead.
 """
 
 import time
@@ -18,18 +18,18 @@ Item = TypeVar("Item")
 Clock = Callable[[], float]
 MONOTONIC: Clock = time.monotonic
 
-MOST_STEPS_UNREAD = 16
-SECONDS_UNREAD = 0.02
-GRACE_S = 0.25  # to confirm a contradiction after the limit; less than `splitbrain check` waits before it kills
-ITEMS_UNREAD = 1 << 10
+MAX_STEPS_PER_CLOCK_READ = 16
+SLOW_STRIDE_S = 0.02  # if more time passes between two clock reads, the clock is read at every step
+GRACE_S = 0.25  # extra time to confirm a counterexample; less than `splitbrain check` waits before it kills the check
+ITEMS_PER_CLOCK_READ = 1 << 10
 
 
-class SpentError(Exception):
-    """The budget ran out in work that has no partial result, such as reading. The message says how far it got."""
+class BudgetExceededError(Exception):
+    """The budget ran out during work that has no partial result, such as parsing. The message says how far it got."""
 
 
 class Budget(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of one check; None means unlimited. `steps` are applications of the model, `bytes` what is remembered."""
+    """The limits of one check; None means unlimited. `steps` counts applications of the model, and `bytes` memory."""
 
     seconds: float | None = None
     steps: int | None = None
@@ -37,11 +37,11 @@ class Budget(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PausableClock:
-    """A clock that stands still while the check waits for the compiler, which only the first check has to do."""
+    """A clock that can be paused while a check waits for the JIT compiler, a cost that only the first check pays."""
 
     def __init__(self, clock: Clock = MONOTONIC) -> None:
         self._clock = clock
-        self._pauses = 0  # they nest, since compiling a function compiles those that it calls
+        self._pauses = 0  # pauses nest, since compiling a function compiles its callees
         self._paused_at = self._paused_for = 0.0
 
     def __call__(self) -> float:
@@ -68,7 +68,7 @@ class Meter:
         self.exhausted: str | None = None
         self.clock = clock
         self.may_compile = True
-        """Whether the work is worth waiting for the compiler, which no budget can interrupt."""
+        """Whether the work justifies waiting for the JIT compiler, which no budget can interrupt."""
         self._start = clock()
         self._read_at, self._stride, self._next_read = 0.0, 1, 1
 
@@ -84,7 +84,7 @@ class Meter:
 
     @property
     def is_late(self) -> bool:
-        """Whether less time is left than has passed."""
+        """Whether more than half of the time budget is used."""
         return self.budget.seconds is not None and 2 * self.seconds > self.budget.seconds
 
     @property
@@ -98,11 +98,11 @@ class Meter:
         return None if self.budget.bytes is None else max(0, self.budget.bytes - self.bytes)
 
     def at_most(self, steps: int) -> int:
-        """Return that many steps, or as many as are left."""
+        """Return `steps`, capped at the number of steps left."""
         return steps if self.budget.steps is None else min(steps, self.budget.steps - self.steps)
 
     def spend(self, steps: int = 1, size: int = 0) -> bool:
-        """Count steps and bytes, and return whether the budget lasts. The clock is read only now and then."""
+        """Count steps and bytes, and return whether the budget still holds. The clock is read only every few steps."""
         self.steps += steps
         self.bytes += size
         limits = self.budget
@@ -111,37 +111,35 @@ class Meter:
         if limits.bytes is not None and self.bytes > limits.bytes:
             self.exhausted = self.exhausted or f"the memory budget of {limits.bytes} bytes is spent"
         if self.steps >= self._next_read and limits.seconds is not None:
-            self._read_in_turn()
+            self._read_clock_and_reschedule()
         return self.exhausted is None
 
-    def _read_in_turn(self) -> None:
-        """Read the clock, more often if steps are slow, as those of a user's model may be."""
+    def _read_clock_and_reschedule(self) -> None:
+        """Check the time limit and schedule the next check, sooner if steps are slow, as a custom model's may be."""
         now = self.seconds
-        self._check(now)
-        slow = now - self._read_at > SECONDS_UNREAD
-        self._stride = 1 if slow else min(2 * self._stride, MOST_STEPS_UNREAD)
+        self._check_time_limit(now)
+        slow = now - self._read_at > SLOW_STRIDE_S
+        self._stride = 1 if slow else min(2 * self._stride, MAX_STEPS_PER_CLOCK_READ)
         self._read_at, self._next_read = now, self.steps + self._stride
 
     def read_clock(self) -> bool:
-        """Return whether the budget lasts, reading the clock now."""
+        """Read the clock now, and return whether the budget still holds."""
         if self.budget.seconds is not None:
-            self._check(self.seconds)
+            self._check_time_limit(self.seconds)
         return self.exhausted is None
 
-    def _check(self, now: float) -> None:
+    def _check_time_limit(self, now: float) -> None:
         if self.budget.seconds is not None and now > self.budget.seconds:
             self.exhausted = self.exhausted or f"the time budget of {self.budget.seconds:g} s is spent"
 
     def with_grace(self) -> "Meter":
-        """Return a meter of the same time limit that is behind by a moment, in which to confirm a contradiction."""
-        late = Meter(Budget(seconds=self.budget.seconds), self.clock)
-        late._start = GRACE_S + max(self._start, late._start - (self.budget.seconds or 0))
-        return late
+        """Return a meter for confirming a counterexample: it has the time left plus GRACE_S, and no other limits."""
+        extended = Meter(Budget(seconds=self.budget.seconds), self.clock)
+        extended._start = GRACE_S + max(self._start, extended._start - (self.budget.seconds or 0))
+        return extended
 
     def part(self, *, steps: int | None = None, share: float = 1.0) -> "Meter":
-        """Return a new meter for part of the work, with that many steps, that share of the time left, and the bytes
-        left.
-        """
+        """Return a meter for a subtask, limited to `steps`, to `share` of the time left, and to the bytes left."""
         seconds = self.seconds_left
         seconds = None if seconds is None else share * seconds
         part = Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
@@ -149,55 +147,59 @@ class Meter:
         return part
 
 
-_pacing: ContextVar[Meter | None] = ContextVar("pacing", default=None)
+_active_meter: ContextVar[Meter | None] = ContextVar("active_meter", default=None)
 
 
 @contextmanager
-def paced_by(meter: Meter) -> Iterator[None]:
-    """Apply the time limit of the meter to all that is `paced` in this thread meanwhile."""
-    before = _pacing.set(None if meter.budget.seconds is None else meter)
+def interruptible_by(meter: Meter) -> Iterator[None]:
+    """Apply the meter's time limit to all `interruptible` iteration in this thread, within the `with` block."""
+    token = _active_meter.set(None if meter.budget.seconds is None else meter)
     try:
         yield
     finally:
-        _pacing.reset(before)
+        _active_meter.reset(token)
 
 
 def pause_clock() -> None:
-    """Stop the clock of the check in this thread, if it is pausable. That of a hard deadline is not."""
-    if (meter := _pacing.get()) is not None and isinstance(meter.clock, PausableClock):
+    """Pause the clock of this thread's check if it is pausable. The clock of a hard deadline is not."""
+    if (meter := _active_meter.get()) is not None and isinstance(meter.clock, PausableClock):
         meter.clock.pause()
 
 
 def resume_clock() -> None:
     """Undo `pause_clock`."""
-    if (meter := _pacing.get()) is not None and isinstance(meter.clock, PausableClock):
+    if (meter := _active_meter.get()) is not None and isinstance(meter.clock, PausableClock):
         meter.clock.resume()
 
 
-def paced(items: Iterable[Item]) -> Iterator[Item]:
-    """Return an iterator that raises SpentError once the time of the current check is up, unless the items are few.
+def interruptible(items: Iterable[Item]) -> Iterator[Item]:
+    """Return an iterator that raises BudgetExceededError once the current check exceeds its time limit.
 
-    The meter is no argument, since rules and other hints of a model are functions of the operations alone.
+    The clock is read about once per ITEMS_PER_CLOCK_READ items, so a short iteration never raises. The meter comes from
+    a context variable, since the hints of a model take only operations as arguments.
     """
-    return iter(items) if _pacing.get() is None else chain.from_iterable(_stretches(iter(items)))
+    return (
+        iter(items) if _active_meter.get() is None else chain.from_iterable(_chunks_with_deadline_checks(iter(items)))
+    )
 
 
-def between_passes(size: int) -> None:
-    """Raise as `paced` does, between passes over that many items which cannot be interrupted."""
-    meter = _pacing.get()
-    if size >= ITEMS_UNREAD and meter is not None and meter.seconds_left == 0 and not meter.read_clock():
-        raise SpentError(meter.exhausted)
+def check_deadline(size: int) -> None:
+    """Raise as `interruptible` does. Call this between uninterruptible passes over `size` items."""
+    meter = _active_meter.get()
+    if size >= ITEMS_PER_CLOCK_READ and meter is not None and meter.seconds_left == 0 and not meter.read_clock():
+        raise BudgetExceededError(meter.exhausted)
 
 
-def _stretches(items: Iterator[Item]) -> Iterator[Iterable[Item]]:
-    yield islice(items, ITEMS_UNREAD)
+def _chunks_with_deadline_checks(items: Iterator[Item]) -> Iterator[Iterable[Item]]:
+    """Yield the items in chunks, checking the time limit between chunks."""
+    yield islice(items, ITEMS_PER_CLOCK_READ)
     for item in items:
-        between_passes(ITEMS_UNREAD)
+        check_deadline(ITEMS_PER_CLOCK_READ)
         yield (item,)
-        yield islice(items, ITEMS_UNREAD)
+        yield islice(items, ITEMS_PER_CLOCK_READ)
 
 
-def size_of(state: object) -> int:
+def estimate_size(state: object) -> int:
     """Return the approximate size of a state in bytes, including the elements of a tuple or set."""
     size = getsizeof(state)
     if type(state) is tuple or type(state) is frozenset:

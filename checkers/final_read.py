@@ -1,7 +1,7 @@
-"""Checks that need a final read: what was lost shows only to somebody who looks afterwards.
+"""Checks that require a final read, because a lost update is only visible to a later read.
 
-A history without one may have a linearization and still prove nothing. So each key needs a read that was called after
-all its updates had returned. For a queue, that is a `dequeue` that found it empty.
+A history without a final read may be linearizable and still prove nothing. So each key needs a read that was called
+after all its updates had returned. For a queue, that is a `dequeue` that found it empty.
 """
 
 from collections.abc import Callable, Iterable
@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from splitbrain.checkers.api import check
-from splitbrain.checkers.budget import Budget, Meter, PausableClock, SpentError, paced_by
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, PausableClock, interruptible_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.check import build_timeout_result
@@ -18,80 +18,87 @@ from splitbrain.checkers.result import Result, Verdict
 
 
 class FinalRead(NamedTuple):
-    """What counts as a final read: a successful operation of that name and, if it must find nothing, with that result.
+    """Defines a final read: a successful operation called `f`, whose result must be null if `finds_nothing`.
 
-    `lacking` continues "no operation", and says what was not there.
+    `missing_action` completes "no operation ..." in the message about a missing final read.
     """
 
     f: str
     finds_nothing: bool
-    lacking: str
+    missing_action: str
 
-    def is_like(self, operation: Operation) -> bool:
-        one = operation
-        return one.f == self.f and one.status == "ok" and (not self.finds_nothing or one.result is None)
+    def matches(self, operation: Operation) -> bool:
+        """Return whether the operation would count as a final read if it came after all updates."""
+        return (
+            operation.f == self.f and operation.status == "ok" and (not self.finds_nothing or operation.result is None)
+        )
 
 
-READ = FinalRead("read", finds_nothing=False, lacking="read it")
-EMPTY = FinalRead("dequeue", finds_nothing=True, lacking="found it empty")
+READ = FinalRead("read", finds_nothing=False, missing_action="read it")
+EMPTY = FinalRead("dequeue", finds_nothing=True, missing_action="found it empty")
 
 
 def check_with_final_read(
     history: History, model: Model, final: FinalRead, budget: Budget, *, ignore_earlier: bool = False
 ) -> Result:
-    """Return whether the history is linearizable; unknown without a final read of every key that was updated.
+    """Check linearizability. The verdict is unknown instead of valid unless every updated key has a final read.
 
-    With `ignore_earlier`, earlier reads may be out of date, as Jepsen's `set` and `total-queue` allow. They still count
-    if no order of the updates could have led to what they returned.
+    With `ignore_earlier`, earlier reads may be stale, as Jepsen's `set` and `total-queue` checkers allow. They are
+    still checked if no order of the updates could have produced their results.
     """
     meter = Meter(budget, PausableClock())
     try:
-        with paced_by(meter):
-            kept = _without_earlier(history, model, final) if ignore_earlier else history
-            return _with_proof(check(kept, model, meter=meter), history, final)
-    except SpentError as spent:
-        return build_timeout_result(spent, len(history))
+        with interruptible_by(meter):
+            checked = _drop_earlier_reads(history, model, final) if ignore_earlier else history
+            return _require_final_reads(check(checked, model, meter=meter), history, final)
+    except BudgetExceededError as error:
+        return build_timeout_result(error, len(history))
 
 
-def _without_earlier(history: History, model: Model, final: FinalRead) -> History:
-    last = {key: one.call_rank for key, one in _final_reads(history, final).items()}
-    possible = _possible(history, model)
-    kept = [
-        place
-        for place, one in enumerate(history)
-        if not final.is_like(one) or last.get(one.key) == one.call_rank or not possible(one)
+def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> History:
+    """Return the history without the reads that are not final, except those whose results are impossible."""
+    last = {key: op.call_rank for key, op in _final_reads(history, final).items()}
+    is_satisfiable = _make_satisfiable(history, model)
+    indexes = [
+        index
+        for index, op in enumerate(history)
+        if not final.matches(op) or last.get(op.key) == op.call_rank or not is_satisfiable(op)
     ]
-    return history.part(kept)
+    return history.part(indexes)
 
 
 def _final_reads(history: Iterable[Operation], final: FinalRead) -> dict[Key, Operation]:
-    """Return the final read of each key that has one: the last, unless something was found after it all the same."""
-    last = {one.key: one for one in history if final.is_like(one)}
-    found = {one.key: one for one in history if one.f == final.f and one.status == "ok" and not final.is_like(one)}
-    return {key: one for key, one in last.items() if key not in found or found[key].call_rank < one.return_rank}
+    """Return each key's last matching read, unless a later dequeue returned a value after all."""
+    last = {op.key: op for op in history if final.matches(op)}
+    last_non_empty = {op.key: op for op in history if op.f == final.f and op.status == "ok" and not final.matches(op)}
+    return {
+        key: op
+        for key, op in last.items()
+        if key not in last_non_empty or last_non_empty[key].call_rank < op.return_rank
+    }
 
 
-def _possible(history: Iterable[Operation], model: Model) -> Callable[[Operation], bool]:
+def _make_satisfiable(history: Iterable[Operation], model: Model) -> Callable[[Operation], bool]:
     """Return a function that is false for an operation that is illegal in every state of its key."""
     if model.satisfiable is None:
         return lambda _: True
-    of_key: dict[Key, list[Operation]] = {}
-    for one in history:
-        if model.is_relevant(one):
-            of_key.setdefault(one.key, []).append(one)
-    fits = {key: model.satisfiable(operations) for key, operations in of_key.items()}
-    return lambda one: fits[one.key](one)
+    by_key: dict[Key, list[Operation]] = {}
+    for op in history:
+        if model.is_relevant(op):
+            by_key.setdefault(op.key, []).append(op)
+    predicates = {key: model.satisfiable(operations) for key, operations in by_key.items()}
+    return lambda op: predicates[op.key](op)
 
 
-def _with_proof(result: Result, history: History, final: FinalRead) -> Result:
+def _require_final_reads(result: Result, history: History, final: FinalRead) -> Result:
     """Return the result, but unknown instead of valid if an update was not followed by a final read of its key."""
     if result.verdict is not Verdict.VALID:
         return result
     last = _final_reads(history, final)
-    for one in history:
-        if one.f == final.f or one.status != "ok":
+    for op in history:
+        if op.f == final.f or op.status != "ok":
             continue
-        if one.key not in last or last[one.key].call_rank < one.return_rank:
-            reason = f"no operation {final.lacking} after [{one}] had completed, so nobody would know if that was lost"
+        if op.key not in last or last[op.key].call_rank < op.return_rank:
+            reason = f"no operation {final.missing_action} after [{op}] had completed, so its loss would go undetected"
             return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None)
     return result

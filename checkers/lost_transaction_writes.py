@@ -12,9 +12,9 @@ from msgspec import UNSET, structs
 from splitbrain.checkers.all_violations import Violations, find_all_violations
 from splitbrain.checkers.anomalies.classify import LOSSES
 from splitbrain.checkers.api import check
-from splitbrain.checkers.budget import Meter, SpentError, paced, paced_by
+from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible, interruptible_by
 from splitbrain.checkers.history import NEVER, History, Operation
-from splitbrain.checkers.history.display import shown_key
+from splitbrain.checkers.history.display import format_key
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Isolation, Verdict, Violation
@@ -31,15 +31,15 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     are_lists = isolation.model == LIST_APPEND
     transactions, is_well_formed = [], True
     try:
-        with paced_by(meter):
-            for op in paced(history):
+        with interruptible_by(meter):
+            for op in interruptible(history):
                 try:
                     if op.status != "fail":
                         transactions.append((op, _external_steps(op, are_lists)))
                 except ModelError:
                     is_well_formed = False
                     transactions.append(_without_reply(op, are_lists))
-    except SpentError:
+    except BudgetExceededError:
         return Violations((), is_complete=False)
     width = max((len(steps) for _, steps in transactions), default=1)
     ops = [op for transaction, steps in transactions for op in _as_operations(transaction, steps, width)]
@@ -69,7 +69,7 @@ def _as_operations(transaction: Operation, steps: Sequence[TransactionStep], wid
         yield structs.replace(
             transaction,
             f=_OPERATION_NAMES[action],
-            key=key if isinstance(key, int | str) else shown_key(key),
+            key=key if isinstance(key, int | str) else format_key(key),
             value=None if action == "r" else value,
             result=value if action == "r" else None,
             echoed=False,

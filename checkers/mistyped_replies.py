@@ -13,11 +13,11 @@ from functools import cached_property
 from operator import attrgetter
 from pathlib import PurePath
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError, paced_by
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History, Key, Operation
-from splitbrain.checkers.history.describe import did
+from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display_times import TimeSpan
-from splitbrain.checkers.history.history import as_of
+from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.linearizability.combine_keys import combine_results, format_invalid_reason
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model, ModelError, State
 from splitbrain.checkers.models.type_mismatch import MistypedReply, ReplyTypes
@@ -50,7 +50,7 @@ class TypedCheck:
         if self._has_mistyped([*result.violation.window, *self.history.operations[:SAMPLE_SIZE]]):
             return self._recheck_keys(self._find_mistyped(), all_keys) or result
         if all_keys:
-            with suppress(SpentError):  # the violation holds even if the other replies are not examined
+            with suppress(BudgetExceededError):  # the violation holds even if the other replies are not examined
                 return self._recheck_keys(self._find_mistyped(), all_keys) or result
         return result
 
@@ -71,19 +71,19 @@ class TypedCheck:
         return operations[bisect_left(operations, call_rank, key=attrgetter("call_rank"))]
 
     def _has_mistyped(self, operations: Sequence[Operation]) -> bool:
-        with paced_by(self.meter.with_grace()):
-            return any(self.types.mistyped(operations))
+        with interruptible_by(self.meter.with_grace()):
+            return any(self.types.find_mistyped(operations))
 
     def _find_mistyped(self) -> list[MistypedReply]:
         """Return all mistyped replies, in the order in which they returned."""
-        with paced_by(self.meter.with_grace()):
-            return sorted(self.types.mistyped(self.history), key=lambda reply: reply.operation.return_rank)
+        with interruptible_by(self.meter.with_grace()):
+            return sorted(self.types.find_mistyped(self.history), key=lambda reply: reply.operation.return_rank)
 
     def _check_without(self, replies: Sequence[MistypedReply], all_keys: bool) -> Result:
         """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost."""
         has_verdict = any(reply.is_corrupt for reply in replies)
         self.meter.may_compile = not has_verdict
-        with suppress(*((SpentError, ModelError) if has_verdict else ())):
+        with suppress(*((BudgetExceededError, ModelError) if has_verdict else ())):
             return self.check(self.types.without_mistyped(self.history, replies), all_keys)
         return self._report_ambiguous(replies[0], None)
 
@@ -147,9 +147,9 @@ class TypedCheck:
             key=key,
             blocked=operation,
             states=(),
-            prefix=as_of(self._history_by_key[key].operations, operation.return_rank),
+            prefix=prefix_operations(self._history_by_key[key].operations, operation.return_rank),
             window=(operation,),
-            sentence=f"{did(operation)}, but {reply.problem}: corrupt data{where}",
+            sentence=f"{describe_operation(operation)}, but {reply.problem}: corrupt data{where}",
             judge=_build_rejecting_model(operation, self.model),
             shortest=True,
             span=TimeSpan(operations[0].call_time or 0, operations[-1].call_time or 0),
@@ -160,7 +160,9 @@ class TypedCheck:
     def _history_by_key(self) -> dict[Key, History]:
         if not self.model.splits_keys:
             return {None: self.history}
-        with paced_by(Meter(Budget())):  # a corrupt reply is known by now, and must not be lost to the time limit
+        with interruptible_by(
+            Meter(Budget())
+        ):  # a corrupt reply is known by now, and must not be lost to the time limit
             return {part.columns.keys[0]: part for part in self.history.by_key()}
 
     def _build_result(self, verdict: Verdict, reason: str, key: Key) -> Result:

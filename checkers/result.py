@@ -10,13 +10,13 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.display import listed, one_line, shown_key
-from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, Times, TimeSpan
+from splitbrain.checkers.history.display import format_key, format_values, one_line
+from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeFormatter, TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.type_mismatch import ReplySurvey
 
-MOST_ROWS = 100  # of a window; more are left out in the middle
+MAX_ROWS = 100  # of a printed counterexample; further rows are omitted from the middle
 
 
 class Verdict(StrEnum):
@@ -42,7 +42,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 class AnomalyName(StrEnum):
-    """What went wrong in a violation of a built-in model. Signatures contain these texts, so they must not change."""
+    """The kind of a violation of a built-in model. Signatures contain these strings, so they must not change."""
 
     STALE_READ = "stale read"
     LOST_WRITE = "lost write"
@@ -54,7 +54,7 @@ class AnomalyName(StrEnum):
 
 
 class ViolationSource(NamedTuple):
-    """What the check that found a violation was given. `survey` says which types of reply are corrupt."""
+    """The inputs of the check that found a violation. `survey` identifies corrupt replies by their types."""
 
     history: History
     model: Model
@@ -63,15 +63,18 @@ class ViolationSource(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Violation:
-    """Why a history is not linearizable.
+    """Explains why a history is not linearizable.
 
-    `blocked` is the operation that cannot be placed: the first to return for which no order is left. `prefix` is the
-    shortest failing prefix: every operation called before that return, with those still open as unfinished. `states`
-    were possible just before, and no others. `window` is a part of the prefix that is contradictory by itself, as
-    `judge`, a model, confirms. It is the `shortest` if no further deletion leaves a contradiction. `span` is the time
-    that the whole run took. The `sentence` says who did what, why that cannot be, and where it was recorded.
-
-    `anomaly` names what went wrong, if that is known. The `source` lets a caller look for further violations.
+    - `blocked` is the first operation, by return time, that cannot be linearized.
+    - `prefix` is the shortest non-linearizable prefix: every operation called before `blocked` returned, with pending
+      operations marked as indeterminate.
+    - `states` are all the states that were possible just before that return.
+    - `window` is the counterexample: a subset of the prefix that the model `judge` rejects by itself. `shortest` is
+      true if no further deletion leaves a counterexample.
+    - `sentence` describes the operations, why they contradict each other, and where they were recorded.
+    - `span` is the time span of the whole run.
+    - `anomaly` is the kind of violation, if known.
+    - `source` lets a caller search for further violations.
     """
 
     key: Key
@@ -88,46 +91,46 @@ class Violation:
 
     @property
     def rows(self) -> list[Operation]:
-        """The window in order of calls. Of a very large one, the first and the last operations and the blocked one."""
-        every = sorted(self.window, key=lambda one: one.call_rank)
-        if len(every) <= MOST_ROWS:
-            return every
-        half, blocked = MOST_ROWS // 2, self.blocked.call_rank
-        return every[:half] + [one for one in every[half:-half] if one.call_rank == blocked] + every[-half:]
+        """The counterexample in call order. Above MAX_ROWS, only the first and last operations and `blocked`."""
+        ordered = sorted(self.window, key=lambda op: op.call_rank)
+        if len(ordered) <= MAX_ROWS:
+            return ordered
+        half, blocked = MAX_ROWS // 2, self.blocked.call_rank
+        return ordered[:half] + [op for op in ordered[half:-half] if op.call_rank == blocked] + ordered[-half:]
 
     @property
     def statement(self) -> str:
-        """The sentence as it stands alone, with the key."""
-        key = "" if self.key is None else one_line(f"key {shown_key(self.key)}: ")
+        """`sentence` as a complete sentence, prefixed with the key."""
+        key = "" if self.key is None else one_line(f"key {format_key(self.key)}: ")
         text = f"{key}{self.sentence}"
         return f"{text[:1].upper()}{text[1:]}."
 
     @property
     def misfit(self) -> str:
-        """The blocked operation as the table has it, and the statement. Tests of users match how this begins."""
+        """The `blocked` operation as printed in the table, then `statement`. Users' tests match its beginning."""
         return f"{self.blocked} cannot be placed. {self.statement}"
 
     def render(self) -> str:
-        """Return the window as a table, and the explanation."""
+        """Return the table of the counterexample, followed by the explanation."""
         return f"{self.table()}\n{self.sentence}"
 
     def table(self) -> str:
-        """Return the window in order of calls, with the blocked operation marked, and the states that were possible."""
-        where = "" if self.key is None else one_line(f" of key {shown_key(self.key)}")
-        what = "shortest failing window" if self.shortest else "a failing window"
-        times = Times(self.window, self.span)
-        title = f"{what}{where}: {len(self.window)} of {len(self.prefix)} operations{times.unit}"
-        many = "states" if len(self.states) > 1 else "state"
-        states = [f"    only possible {many} when > returned: {listed(self.states)}"] if self.states else []
-        return "\n".join([title, *_table(self, times), *states])
+        """Format the counterexample in call order, with `blocked` marked, followed by the possible states."""
+        where = "" if self.key is None else one_line(f" of key {format_key(self.key)}")
+        heading = "shortest failing window" if self.shortest else "a failing window"
+        times = TimeFormatter(self.window, self.span)
+        title = f"{heading}{where}: {len(self.window)} of {len(self.prefix)} operations{times.unit}"
+        noun = "states" if len(self.states) > 1 else "state"
+        states = [f"    possible {noun} when the marked operation returned: {format_values(self.states)}"]
+        return "\n".join([title, *_format_rows(self, times), *(states if self.states else [])])
 
 
 class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An operation of a window: `text` and `when` as people read it, then its parts.
+    """An operation of a counterexample, as plain data. `text` and `when` are formatted for people.
 
-    Without a `result`, the reply said no more than that the operation succeeded. Times are in the unit of the history,
-    lines those of its file. Ranks order all calls and returns; without a `return_rank` it never returned. `cut` names
-    the fields whose value was too long, and is only a text that begins like it.
+    `result` is unset if the reply only acknowledged the operation. Times are in the unit of the history, and lines
+    refer to its file. Ranks order all calls and returns; `return_rank` is None if the operation never returned. `cut`
+    names the fields whose values were too long, and were replaced by a truncated string.
     """
 
     text: str
@@ -151,7 +154,7 @@ class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A step of an order: the place of an operation in the window, and the state that it leaves."""
+    """A step of a partial linearization: an index into the counterexample, and the state after that operation."""
 
     operation: int
     leaves: str
@@ -166,15 +169,16 @@ class Precedence(msgspec.Struct, frozen=True):
 
 
 class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexample", tag_field="kind"):
-    """A violation as plain data, of bounded size: what `results.json` keeps, and what pages and pictures are made from.
+    """A violation as plain data of bounded size. It is stored in `results.json`, and reports and diagrams are built on
+    it.
 
-    `rule` and `shape` are what signatures are made from. `blocked` is the operation of the window that cannot be
-    placed. `operations` had been called when that was known. The window is the `shortest` if no further deletion leaves
-    a contradiction. Of a very large one only the first and the last operations are kept, and `left_out` counts the
-    others. Of all possible states, `states` has the first.
-
-    `order` is a longest one that explains most of the window; empty if operations are left out, or if it was not found.
-    `cycle` has values that would each have to come before the next.
+    - `rule` and `shape` form the failure's signature.
+    - `window` holds the operations of the counterexample. Of a very large one, only the first and last are kept, and
+      `left_out` counts the others. `shortest` is true if no further deletion leaves a counterexample.
+    - `blocked` is the operation that cannot be linearized, and `operations` the number called before it returned.
+    - `states` holds the first few of the `state_count` possible states.
+    - `order` is a longest partial linearization of `window`; empty if operations are left out or none was found.
+    - `cycle` lists values each of which would have to precede the next.
     """
 
     rule: str
@@ -198,19 +202,19 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
 
     @property
     def size(self) -> int:
-        """The number of operations in the whole window."""
+        """The number of operations in the counterexample, including omitted ones."""
         return len(self.window) + self.left_out
 
 
 class Transaction(WindowOperation, frozen=True, kw_only=True):
-    """An operation with the `name` that proofs call it by, T1 for the first of a history, and its `steps` as text."""
+    """An operation with a `name` for use in proofs (T1 is the first of a history), and its formatted `steps`."""
 
     name: str
     steps: str
 
     @property
     def origin(self) -> str:
-        """Who called it, when, and on which line of its file."""
+        """The transaction's process, its time interval, and its line in the file."""
         line = f", line {self.line}" if self.line else ""
         return one_line(f"process {self.process}{'' if self.call_time is None else f', {self.when}'}{line}")
 
@@ -226,7 +230,7 @@ class Dependency(msgspec.Struct, frozen=True):
 
 
 class Case(msgspec.Struct, frozen=True):
-    """An order of some writes that no read shows, and the cycle that follows from it."""
+    """One possible order of writes that no read determines, and the dependency cycle that follows from it."""
 
     supposing: str
     cycle: Sequence[Dependency]
@@ -235,8 +239,9 @@ class Case(msgspec.Struct, frozen=True):
 class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly", tag_field="kind"):
     """Transactions that rule out isolation levels, as plain data.
 
-    `rule` is the name of the anomaly, such as G2-item; the `title` adds what people call it. The proof is a `cycle`,
-    which may be known to be the `shortest`; or one for each of the `cases`; or, for a single wrong read, the sentence.
+    `rule` is the name of the anomaly, such as G2-item, and `title` adds its common name. The proof is a `cycle`, with
+    `shortest` set if it is known to be minimal; or one cycle for each of the `cases`; or, for a single wrong read, the
+    `sentence`.
     """
 
     rule: str
@@ -253,15 +258,15 @@ class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly",
     def table(self) -> str:
         """Return the transactions, and a sentence for each edge."""
         lines = [self.title + (f": a cycle of {len(self.cycle)} transactions" if self.cycle else "")]
-        lines += [f"    {one.name}: {one.steps}   ({one.origin})" for one in self.window]
-        lines += _edges(self.cycle) if self.cycle or self.cases else [f"    {self.sentence}"]
+        lines += [f"    {txn.name}: {txn.steps}   ({txn.origin})" for txn in self.window]
+        lines += _format_edges(self.cycle) if self.cycle or self.cases else [f"    {self.sentence}"]
         for case in self.cases:
-            lines += [f"  if {case.supposing}:", *_edges(case.cycle)]
+            lines += [f"  if {case.supposing}:", *_format_edges(case.cycle)]
         return "\n".join([*lines, *([f"  ... {self.cases_left_out} more cases"] if self.cases_left_out else [])])
 
 
 class Isolation(msgspec.Struct, frozen=True, kw_only=True):
-    """The `level` that was asked about, the `strongest` that hold, and one anomaly of each name, the gravest first."""
+    """The requested `level`, the `strongest` levels that hold, and one anomaly of each name, the most severe first."""
 
     model: str
     level: str
@@ -271,8 +276,8 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def violation(self) -> IsolationAnomaly | None:
-        """The gravest anomaly that the level forbids."""
-        return next((one for one in self.anomalies if self.level in one.rules_out), None)
+        """The most severe anomaly that the requested level forbids."""
+        return next((anomaly for anomaly in self.anomalies if self.level in anomaly.rules_out), None)
 
     @property
     def summary(self) -> str:
@@ -280,22 +285,24 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
         parts = [f"Strongest level{'s' * (len(self.strongest) > 1)}: {' and '.join(self.strongest) or 'none'}"]
         if self.undecided:
             parts.append(f"undecided: {', '.join(self.undecided)}")
-        if others := [one.title for one in self.anomalies if one is not self.violation]:
+        if others := [anomaly.title for anomaly in self.anomalies if anomaly is not self.violation]:
             parts.append(f"{'also found' if self.violation else 'stronger ones are ruled out by'} {', '.join(others)}")
         return "; ".join(parts)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """The outcome of a check. `keys` has the result of each key if keys were checked separately, and a second one
-    for a key that has both a corrupt reply and another violation.
+    """The outcome of a check.
 
-    `reason` is one sentence. `why` says why that `engine` decided. A valid result has a `witness`: a linearization that
-    was replayed against the model. An invalid one has a `violation`. `relevant` are the operations that the model
-    considered. An unknown one has a `question` if a reply is of a type that the model cannot have.
+    - `reason` explains the verdict in one sentence, and `why` explains the choice of `engine`.
+    - A valid result has a `witness`: a linearization that was replayed against the model. An invalid result has a
+      `violation`. An unknown result has a `question` if a reply has a type that the model cannot return.
+    - `relevant` holds the operations that the model considered.
+    - `keys` holds the result of each key if keys were checked separately. A key with both a corrupt reply and another
+      violation has two results.
 
-    Transactions have an `anomaly` instead of a `violation`, and `isolation` says more. Their witness is the order of
-    commits, and the `schedule` has n where the operation at place n takes its snapshot, and ~n where it commits.
+    Transactional histories have an `anomaly` instead of a `violation`, with details in `isolation`. Their witness is
+    the commit order, and `schedule` has n where operation n takes its snapshot and ~n where it commits.
     """
 
     verdict: Verdict
@@ -313,13 +320,13 @@ class Result:
     isolation: Isolation | None = field(default=None, repr=False)
     schedule: Sequence[int] = field(default=(), repr=False)
 
-    def _after_keys(self, first: Iterable["Result"]) -> "Result":
-        """Return the same with more `keys` in front, which are iterated over only once `keys` is read."""
+    def _prepend_keys_lazily(self, first: Iterable["Result"]) -> "Result":
+        """Return a copy with `first` prepended to `keys`. `first` is not iterated until `keys` is read."""
         result = replace(self)
         vars(result)["_deferred"] = first, vars(result).pop("keys")
         return result
 
-    if not TYPE_CHECKING:  # which would accept any attribute
+    if not TYPE_CHECKING:  # type checkers would otherwise accept any attribute
 
         def __getattr__(self, name: str) -> object:
             if name != "keys":
@@ -327,18 +334,18 @@ class Result:
             return vars(self).setdefault(name, tuple(chain(*self._deferred)))
 
     def with_violation(self, violation: Violation) -> "Result":
-        """Return the result with another description of its violation, also in its reason and that of its key."""
+        """Return a copy with a new description of the violation, updating `reason` and the result of its key."""
         old = self.violation
         assert old is not None, "the result has a violation"
         first, keys = vars(self).get("_deferred") or (None, self.keys)
         keys = tuple(key.with_violation(violation) if key.violation is old else key for key in keys)
         reason = self.reason.replace(old.statement, violation.statement)
         result = replace(self, violation=violation, reason=reason, keys=keys)
-        return result if first is None else result._after_keys(first)
+        return result if first is None else result._prepend_keys_lazily(first)
 
     @property
     def anomaly(self) -> IsolationAnomaly | None:
-        """What makes a history of transactions invalid."""
+        """The anomaly that makes a transactional history invalid, or None."""
         return None if self.isolation is None else self.isolation.violation
 
     @property
@@ -352,7 +359,7 @@ class Result:
         return self.verdict.exit_code
 
     def render(self) -> str:
-        """Return everything there is to say, ending with the verdict and why in one line."""
+        """Return the full report. Its last line has the verdict and the reason."""
         if self.anomaly is not None:
             return f"{self.anomaly.table()}\n{self.verdict}: {self.reason}"
         if self.violation is None:
@@ -365,22 +372,22 @@ def valid_reason(operations: int, keys: int | None = None) -> str:
     return f"linearizable, {operations} operation{'s' * (operations != 1)}{where} (witness replayed)"
 
 
-def _edges(cycle: Sequence[Dependency]) -> list[str]:
-    arrows = [f"{edge.before} -{edge.kind}-> {edge.after}" for edge in cycle[:MOST_ROWS]]
+def _format_edges(cycle: Sequence[Dependency]) -> list[str]:
+    arrows = [f"{edge.before} -{edge.kind}-> {edge.after}" for edge in cycle[:MAX_ROWS]]
     lines = [f"    {arrow:<{max(map(len, arrows))}}  {edge.why}" for arrow, edge in zip(arrows, cycle, strict=False)]
-    return lines + ([f"    ... {len(cycle) - MOST_ROWS} more"] if len(cycle) > MOST_ROWS else [])
+    return lines + ([f"    ... {len(cycle) - MAX_ROWS} more"] if len(cycle) > MAX_ROWS else [])
 
 
-def _table(violation: Violation, times: Times) -> list[str]:
+def _format_rows(violation: Violation, times: TimeFormatter) -> list[str]:
     """Return a line for each operation: mark, call, return, and the operation itself."""
     rows = violation.rows
-    pairs = [(times.called(row), times.returned(row)) for row in rows]
+    pairs = [(times.format_call(row), times.format_return(row)) for row in rows]
     widths = [max(len(pair[side]) for pair in pairs) for side in (0, 1)]
     blocked = violation.blocked.call_rank
     lines = [
-        f"  {'>' if row.call_rank == blocked else ' '} {call:>{widths[0]}} .. {back:>{widths[1]}}  {row}"
-        for row, (call, back) in zip(rows, pairs, strict=True)
+        f"  {'>' if row.call_rank == blocked else ' '} {call:>{widths[0]}} .. {end:>{widths[1]}}  {row}"
+        for row, (call, end) in zip(rows, pairs, strict=True)
     ]
     if len(rows) < len(violation.window):
-        lines.insert(MOST_ROWS // 2, f"    ... {len(violation.window) - len(rows)} more ...")
+        lines.insert(MAX_ROWS // 2, f"    ... {len(violation.window) - len(rows)} more ...")
     return lines

@@ -1,7 +1,6 @@
-"""What clients experienced: rates, latencies, availability and recovery.
+"""Client-side statistics of a history: rate, latency, availability and recovery time.
 
-An operation was *answered* if its outcome is known and was not a refusal: it ended `ok`, or it is a compare-and-set
-that failed because it found another value.
+An operation counts as *answered* if it ended `ok`, or is a compare-and-set that failed because of a mismatch.
 """
 
 from __future__ import annotations
@@ -20,12 +19,13 @@ FaultPeriod = tuple[int, int | None]
 class Statistics(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of a history. A value is None if there is nothing to measure, or no times are known.
 
-    `rate` is the number of operations invoked per second, from the first event to the last. `availability` is the share
-    of them that was answered. Latencies are those of answered operations, from invocation to completion.
+    `rate` is the number of operations invoked per second, from the first event to the last. `availability` is the
+    fraction of operations that were answered. Latencies are those of answered operations, from invocation to
+    completion.
 
-    `recovery_s` is the longest time from a moment at which the last active fault was healed to the first return of an
-    operation that was invoked after that moment and ended `ok`. A moment does not count if another fault took effect
-    before any such return. It is None if no fault was healed, or nothing ended `ok` after the last one was.
+    `recovery_s` is the longest time from the healing of the last active fault to the first successful return of an
+    operation invoked after that. A recovery is not counted if another fault took effect first. The value is None if no
+    fault was healed, or no operation succeeded after the last healing.
     """
 
     operations: int
@@ -47,16 +47,16 @@ class _Call(msgspec.Struct, frozen=True, gc=False):
     answered: bool
 
 
-def statistics(events: Sequence[Event], windows: Iterable[FaultPeriod] = ()) -> Statistics:
+def statistics(events: Sequence[Event], fault_periods: Iterable[FaultPeriod] = ()) -> Statistics:
     """Return the statistics of events, given the periods in which faults were active. O(n log n)."""
-    calls = _calls(events)
+    calls = _pair_calls(events)
     timed = [call for call in calls if call.invoked_ns is not None]
     answered = sorted(
         max(0, call.returned_ns - call.invoked_ns) / 1e6
         for call in timed
         if call.answered and call.returned_ns is not None and call.invoked_ns is not None
     )
-    times = [event.time for event in events if _known(event.time) is not None]
+    times = [event.time for event in events if _time_or_none(event.time) is not None]
     seconds = (max(times) - min(times)) / 1e9 if times else 0
     return Statistics(
         operations=len(calls),
@@ -66,7 +66,7 @@ def statistics(events: Sequence[Event], windows: Iterable[FaultPeriod] = ()) -> 
         p95_ms=percentile(answered, 95),
         p99_ms=percentile(answered, 99),
         max_ms=answered[-1] if answered else None,
-        recovery_s=_recovery_s(timed, list(windows)),
+        recovery_s=_longest_recovery_s(timed, list(fault_periods)),
     )
 
 
@@ -78,56 +78,56 @@ def percentile(ordered: Sequence[float], percent: float) -> float | None:
     return ordered[max(rank, 1) - 1]
 
 
-def _calls(events: Iterable[Event]) -> list[_Call]:
+def _pair_calls(events: Iterable[Event]) -> list[_Call]:
     """Return the operations of clients in order of completion, then those that never completed."""
-    waiting: dict[Process, Event] = {}
+    pending: dict[Process, Event] = {}
     calls = []
     for event in events:
         if event.process == NEMESIS:
             continue
         if event.type == "invoke":
-            waiting[event.process] = event
-        elif (invoked := waiting.pop(event.process, None)) is not None:
+            pending[event.process] = event
+        elif (invoked := pending.pop(event.process, None)) is not None:
             ok = event.type == "ok"
-            found_another = event.type == "fail" and (event.actual is not UNSET or event.error == "mismatch")
-            calls.append(_Call(_known(invoked.time), _known(event.time), ok, ok or found_another))
-    return [*calls, *(_Call(_known(event.time), None, False, False) for event in waiting.values())]
+            is_mismatch = event.type == "fail" and (event.actual is not UNSET or event.error == "mismatch")
+            calls.append(_Call(_time_or_none(invoked.time), _time_or_none(event.time), ok, ok or is_mismatch))
+    return [*calls, *(_Call(_time_or_none(event.time), None, False, False) for event in pending.values())]
 
 
-def _known(time_ns: int | None) -> int | None:
+def _time_or_none(time_ns: int | None) -> int | None:
     """Return the time of an event, or None if it has none."""
     return None if time_ns == MISSING else time_ns
 
 
-def _recovery_s(calls: Sequence[_Call], windows: Sequence[FaultPeriod]) -> float | None:
+def _longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPeriod]) -> float | None:
     """Return the longest recovery: see `Statistics.recovery_s`."""
     returns = sorted(
         (call.returned_ns, call.invoked_ns)
         for call in calls
         if call.ok and call.returned_ns is not None and call.invoked_ns is not None
     )
-    begins = sorted(begin for begin, _ in windows)
+    begins = sorted(begin for begin, _ in fault_periods)
     worst: float | None = None
-    for healed_ns in _all_healed(windows):
-        back_ns = next((back for back, invoked in returns if invoked >= healed_ns), None)
+    for healed_ns in _fault_free_times(fault_periods):
+        recovered_ns = next((returned for returned, invoked in returns if invoked >= healed_ns), None)
         next_begin_ns = next((begin for begin in begins if begin > healed_ns), None)
-        if next_begin_ns is not None and (back_ns is None or back_ns > next_begin_ns):
+        if next_begin_ns is not None and (recovered_ns is None or recovered_ns > next_begin_ns):
             continue
-        if back_ns is None:
+        if recovered_ns is None:
             return None
-        worst = max(worst or 0.0, (back_ns - healed_ns) / 1e9)
+        worst = max(worst or 0.0, (recovered_ns - healed_ns) / 1e9)
     return worst
 
 
-def _all_healed(windows: Sequence[FaultPeriod]) -> list[int]:
-    """Return the moments at which the last active fault was healed, in order."""
+def _fault_free_times(fault_periods: Sequence[FaultPeriod]) -> list[int]:
+    """Return the times at which the last active fault was healed, in ascending order."""
     changes = sorted(
-        [(begin, 1) for begin, _ in windows] + [(end, -1) for _, end in windows if end is not None],
+        [(begin, 1) for begin, _ in fault_periods] + [(end, -1) for _, end in fault_periods if end is not None],
         key=lambda change: (change[0], -change[1]),
     )
-    moments, in_force = [], 0
+    times, active = [], 0
     for time_ns, change in changes:
-        in_force += change
-        if in_force == 0:
-            moments.append(time_ns)
-    return moments
+        active += change
+        if active == 0:
+            times.append(time_ns)
+    return times

@@ -29,13 +29,13 @@ from splitbrain.checkers.anomalies.missed_writes import (
     set_misses,
     string_misses,
 )
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, Key, Operation
 from splitbrain.checkers.models import Model, ModelError
-from splitbrain.checkers.models.bank import total_of
-from splitbrain.checkers.models.hints import PUTS, elements, repeated
+from splitbrain.checkers.models.bank import sum_balances
+from splitbrain.checkers.models.hints import INSERTIONS, as_elements, find_duplicate
 from splitbrain.checkers.models.queues import QUEUES, starts_empty
-from splitbrain.checkers.models.registers import cas_argument, updates, value_after, values_by_version
+from splitbrain.checkers.models.registers import cas_argument, is_update, value_after, values_by_version
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import AnomalyName, Violation, ViolationSource
 
@@ -162,18 +162,18 @@ class _RegisterAnomalies(_ValueAnomalies):
     @cached_property
     def _first_written(self) -> dict[Hashable, int]:
         """The rank at which the first write of each value was called."""
-        return {value_after(op): op.call_rank for op in reversed(self.whole.ops) if updates(op)} | {self._initial: -1}
+        return {value_after(op): op.call_rank for op in reversed(self.whole.ops) if is_update(op)} | {self._initial: -1}
 
     @cached_property
     def _value_by_version(self) -> dict[int, Hashable]:
-        return values_by_version(op for op in self.whole.ops if updates(op))
+        return values_by_version(op for op in self.whole.ops if is_update(op))
 
     def _find_misses(self) -> Sequence[Miss]:
         ops, model = self.whole
         return list(register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
 
     def _is_unexpected(self, op: Operation) -> bool:
-        is_read = op.returned and not updates(op) and value_after(op) is not UNSET
+        is_read = op.returned and not is_update(op) and value_after(op) is not UNSET
         return is_read and self._first_written.get(value_after(op), NEVER) > op.return_rank
 
     def _is_alike(self, op: Operation, blocked: Operation) -> bool:
@@ -184,19 +184,19 @@ class _RegisterAnomalies(_ValueAnomalies):
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         blocked = violation.blocked
-        if updates(blocked) and _ignores_a_write(blocked, self.whole.ops, self._initial):
+        if is_update(blocked) and _ignores_a_write(blocked, self.whole.ops, self._initial):
             return AnomalyName.LOST_WRITE
         return super().diagnose(violation)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
-        if not updates(violation.blocked):
+        if not is_update(violation.blocked):
             return super().remove(violation, remainder)
         # From here on, versions and comparisons may all be wrong as a consequence. The values still say something,
         # and so does a cas that found a value which no client wrote.
         keeps_unexpected = not self._found_unexpected(violation.blocked)
         ops = [
             _as_plain_write(op)
-            if updates(op) and not (keeps_unexpected and self._found_unexpected(op))
+            if is_update(op) and not (keeps_unexpected and self._found_unexpected(op))
             else structs.replace(op, version=None)
             for op in remainder.ops
         ]
@@ -208,13 +208,13 @@ class _RegisterAnomalies(_ValueAnomalies):
 
 def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hashable) -> bool:
     """Return whether the update reused or undercut the version of a completed one, or replaced an overwritten value."""
-    earlier = [op for op in ops if updates(op) and op.return_rank < update.call_rank]
+    earlier = [op for op in ops if is_update(op) and op.return_rank < update.call_rank]
     if update.version is not None and any(op.version is not None and op.version >= update.version for op in earlier):
         return True
     if update.f != "cas" or not earlier:
         return False
     expected = cas_argument(update)[0]
-    sources = [op for op in ops if updates(op) and value_after(op) == expected]
+    sources = [op for op in ops if is_update(op) and value_after(op) == expected]
     return (bool(sources) or expected == initial) and all(op.return_rank < earlier[-1].call_rank for op in sources)
 
 
@@ -235,7 +235,7 @@ class _MapAnomalies(_ValueAnomalies):
         if model.projections is None:
             return list(string_misses(ops, model.initial, self._fault_times))
         ops_by_name = defaultdict[Hashable, list[Operation]](list)
-        for op in paced(ops):
+        for op in interruptible(ops):
             for name in model.projections.names(op):
                 if (projected := model.projections.project(name, op)) is not None:
                     ops_by_name[name].append(projected)
@@ -289,7 +289,7 @@ class _BankAnomalies(_ValueAnomalies):
     def _total(self, read: Operation) -> object:
         """Return the total that the read saw, or None if it is no collection of amounts."""
         try:
-            total = total_of(read.result, overdrafts=True)
+            total = sum_balances(read.result, overdrafts=True)
         except ModelError:
             return None
         return None if isinstance(total, str) else total
@@ -298,7 +298,7 @@ class _BankAnomalies(_ValueAnomalies):
         return op.f == "read" and op.status == "ok" and self._total(op) is None
 
     def _find_misses(self) -> Sequence[Miss]:
-        reads = (op for op in paced(self.whole.ops) if op.f == "read" and op.status == "ok" and op.returned)
+        reads = (op for op in interruptible(self.whole.ops) if op.f == "read" and op.status == "ok" and op.returned)
         totals = [(read, total) for read in reads if (total := self._total(read)) is not None]
         initial = self.whole.model.initial
         return list(bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
@@ -318,7 +318,7 @@ class _BankAnomalies(_ValueAnomalies):
     def _is_overdrawn(self, op: Operation) -> bool:
         """Return whether a read has the right total, but a negative balance."""
         has_right_total = op.f == "read" and op.status == "ok" and self._name(op) is None
-        return has_right_total and isinstance(total_of(op.result, overdrafts=False), str)
+        return has_right_total and isinstance(sum_balances(op.result, overdrafts=False), str)
 
 
 class _SetAnomalies(KeyAnomalies):
@@ -330,8 +330,8 @@ class _SetAnomalies(KeyAnomalies):
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:
         ops, model = self.whole
-        added = {*elements(model.initial), *(op.value for op in ops if op.f == "add")}
-        read = frozenset().union(*(elements(op.result) for op in ops if op.f == "read"))
+        added = {*as_elements(model.initial), *(op.value for op in ops if op.f == "add")}
+        read = frozenset().union(*(as_elements(op.result) for op in ops if op.f == "read"))
         return dict.fromkeys(read - added, AnomalyName.UNEXPECTED_VALUE) | {
             miss.write.value: AnomalyName.LOST_ELEMENT if self._is_lost(miss) else AnomalyName.STALE_READ
             for miss in self.misses
@@ -343,9 +343,9 @@ class _SetAnomalies(KeyAnomalies):
             return self._names.get(violation.judge.projected_to[0])
         if blocked.f != "read":
             return None
-        if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(self._names.get, elements(blocked.result)):
+        if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(self._names.get, as_elements(blocked.result)):
             return AnomalyName.UNEXPECTED_VALUE
-        return AnomalyName.DUPLICATE if repeated(blocked.result) else None
+        return AnomalyName.DUPLICATE if find_duplicate(blocked.result) else None
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         if violation.anomaly is None or _is_malformed(violation.blocked):
@@ -354,14 +354,14 @@ class _SetAnomalies(KeyAnomalies):
 
         def without_ignored(read: Operation) -> Operation:
             if violation.anomaly is AnomalyName.DUPLICATE or isinstance(read.result, frozenset):
-                return structs.replace(read, result=elements(read.result) - ignored)
+                return structs.replace(read, result=as_elements(read.result) - ignored)
             return structs.replace(
                 read, result=tuple(element for element in read.result or () if element not in ignored)
             )
 
         kept = [op for op in remainder.ops if op.f == "read" or op.value not in ignored]
         ops = [without_ignored(op) if op.f == "read" and not _is_malformed(op) else op for op in kept]
-        return Remainder(ops, models.set_model(elements(remainder.model.initial) - ignored))
+        return Remainder(ops, models.set_model(as_elements(remainder.model.initial) - ignored))
 
 
 class _QueueAnomalies(KeyAnomalies):
@@ -370,19 +370,19 @@ class _QueueAnomalies(KeyAnomalies):
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:
         ops = self.whole.ops
-        added = Counter(op.value for op in ops if op.f in PUTS)
-        taken = Counter(op.result for op in ops if op.f not in PUTS and op.returned and op.result is not None)
+        added = Counter(op.value for op in ops if op.f in INSERTIONS)
+        taken = Counter(op.result for op in ops if op.f not in INSERTIONS and op.returned and op.result is not None)
         last_empty, drained = max(((op.call_rank, op.return_rank) for op in ops if _found_empty(op)), default=(-1, -1))
-        lost = [op.value for op in ops if op.f in PUTS and op.return_rank < last_empty and op.value not in taken]
+        lost = [op.value for op in ops if op.f in INSERTIONS and op.return_rank < last_empty and op.value not in taken]
         surplus = {
             value: AnomalyName.DUPLICATE if value in added else AnomalyName.UNEXPECTED_VALUE for value in taken - added
         }
         # Each indeterminate dequeue may have taken one of the values that no client received.
-        indeterminate = sum(op.f not in PUTS and not op.returned and op.call_rank < drained for op in ops)
+        indeterminate = sum(op.f not in INSERTIONS and not op.returned and op.call_rank < drained for op in ops)
         return surplus | (dict.fromkeys(lost, AnomalyName.LOST_ELEMENT) if len(lost) > indeterminate else {})
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
-        values = [op.value if op.f in PUTS else op.result for op in (violation.blocked, *violation.window)]
+        values = [op.value if op.f in INSERTIONS else op.result for op in (violation.blocked, *violation.window)]
         if name := next((self._names[value] for value in values if value in self._names), None):
             return name
         return AnomalyName.STALE_READ if any(map(_found_empty, violation.window)) else AnomalyName.OUT_OF_ORDER
@@ -395,9 +395,9 @@ class _QueueAnomalies(KeyAnomalies):
                 earlier.remove(max(earlier))  # the last one shows what is lost
             return Remainder([op for op in ops if op.call_rank not in earlier], model)
         if name is AnomalyName.OUT_OF_ORDER:
-            unordered = [structs.replace(op, f="enqueue" if op.f in PUTS else "dequeue") for op in ops]
+            unordered = [structs.replace(op, f="enqueue" if op.f in INSERTIONS else "dequeue") for op in ops]
             return Remainder(unordered, models.unordered_queue())
-        kept = [op for op in ops if self._names.get(op.value if op.f in PUTS else op.result) is not name]
+        kept = [op for op in ops if self._names.get(op.value if op.f in INSERTIONS else op.result) is not name]
         return Remainder(kept, model)
 
 
@@ -419,7 +419,7 @@ def _is_malformed(op: Operation) -> bool:
 
 
 def _found_empty(op: Operation) -> bool:
-    return op.f not in PUTS and op.returned and op.result is None
+    return op.f not in INSERTIONS and op.returned and op.result is None
 
 
 def _forget_outcomes(ops: Sequence[Operation], is_chosen: Callable[[Operation], bool]) -> list[Operation]:

@@ -11,7 +11,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers.history.display import has_result
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import plain
+from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.result import Violation
 
 MAX_TEXT_LENGTH = 60
@@ -57,15 +57,15 @@ def _outcome(operation: Operation) -> str:
         return "?"
     if operation.status == "fail":
         return operation.error or "failed"
-    return _text(plain(operation.result)) if has_result(operation) else "ok"
+    return _text(to_json_value(operation.result)) if has_result(operation) else "ok"
 
 
 def _value(operation: Operation) -> str:
     """Return the value that the operation saw or left. Of a list that was written, only the last item counts."""
     if operation.status == "fail" and operation.actual is not UNSET:
-        return _text(plain(operation.actual))
+        return _text(to_json_value(operation.actual))
     outcome = _outcome(operation)
-    return _text(plain(operation.value)).strip("()[]").rpartition(", ")[2] if outcome == "ok" else outcome
+    return _text(to_json_value(operation.value)).strip("()[]").rpartition(", ")[2] if outcome == "ok" else outcome
 
 
 def _text(value: object) -> str:

@@ -19,12 +19,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.models.counter import reports_total
-from splitbrain.checkers.models.hints import elements
+from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.models.registers import cell_access, value_after
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_observations
+from splitbrain.checkers.models.stale_reads import Observation, Update, find_stale_observations
 
 LAG_MARGIN = 2
 """The longest lag in a history is only a sample, so a stale read may be somewhat further behind."""
@@ -101,14 +101,14 @@ def register_misses(
     register = _Register(ops, initial, fault_times, counts_versions)
     misses: list[tuple[Operation, list[Update]]] = []
     reads_by_oldest_write: dict[int, list[Operation]] = {}
-    for stale in stale_observations(register.writes, register.observations, lambda _: initial):
+    for stale in find_stale_observations(register.writes, register.observations, lambda _: initial):
         read = stale.observation.operation
         is_read = read.f == "read" or read.status == "fail"
         if is_read and stale.overwritten is not None and (missed := register.writes_missed_by(stale.observation)):
             misses.append((read, missed))
             reads_by_oldest_write.setdefault(missed[0].operation.call_rank, []).append(read)
     newest_missed = {missed[0].operation.call_rank: missed[-1].operation for _, missed in misses}
-    for read, missed in paced(misses):
+    for read, missed in interruptible(misses):
         oldest_rank = missed[0].operation.call_rank
         first, last = reads_by_oldest_write[oldest_rank][0], reads_by_oldest_write[oldest_rank][-1]
         # After a loss, the next write takes effect. A copy that is stuck misses that one too, until it catches up.
@@ -122,7 +122,7 @@ class _Register:
     def __init__(
         self, ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float], counts_versions: bool
     ) -> None:
-        accesses = [cell_access(op) for op in paced(ops)]
+        accesses = [cell_access(op) for op in interruptible(ops)]
         writes = [write for written, _ in accesses for write in written]
         self.observations = [observation for _, observed in accesses for observation in observed]
         self._first_reader: dict[Hashable, Operation] = {}
@@ -255,7 +255,7 @@ class _Register:
 
 def string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float]) -> Iterator[Miss]:
     """Yield the misses of one key of `kv`: its puts are like writes to a register, its appends like additions."""
-    puts = [op for op in paced(ops) if op.f == "put"]
+    puts = [op for op in interruptible(ops) if op.f == "put"]
     prefixes = {initial, *(put.value for put in puts)}
     lengths = sorted({len(prefix) for prefix in prefixes if isinstance(prefix, str)}, reverse=True)
 
@@ -265,7 +265,7 @@ def string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequ
         starts = (op.result[:length] for length in lengths if isinstance(op.result, str))
         return replace(op, f="read", result=next((start for start in starts if start in prefixes), op.result))
 
-    register_ops = [as_register_op(op) for op in paced(ops) if op.f != "append"]
+    register_ops = [as_register_op(op) for op in interruptible(ops) if op.f != "append"]
     yield from register_misses(register_ops, initial, fault_times, counts_versions=False)
     yield from _append_misses(ops, [put for put in puts if put.status != "fail"], fault_times)
 
@@ -278,7 +278,7 @@ def _append_misses(ops: Sequence[Operation], puts: Sequence[Operation], fault_ti
     gets = [op for op in ops if op.f == "get" and op.status == "ok" and isinstance(op.result, str)]
     reported = defaultdict[tuple[bool, bool], set[int]](set)
     next_put = 0  # the first put that had not returned when the append was called
-    for append in paced([op for op in ops if op.f == "append" and op.status == "ok"]):
+    for append in interruptible([op for op in ops if op.f == "append" and op.status == "ok"]):
         while next_put < len(puts) and puts[next_put].return_rank < append.call_rank:
             next_put += 1
         later = gets[bisect_left(gets, append.return_rank, key=_call_rank) :]
@@ -310,24 +310,26 @@ def _gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
 
 def set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
     """Yield a miss for each element that a read lacks, with the last such read. Ignores elements that are removed."""
-    removed = {op.value for op in paced(ops) if op.f == "remove"}
-    adds = {op.value: op for op in paced(ops) if op.f == "add" and op.status != "fail" and op.value not in removed}
-    reads = [op for op in paced(ops) if op.f == "read" and op.status == "ok" and op.returned]
+    removed = {op.value for op in interruptible(ops) if op.f == "remove"}
+    adds = {
+        op.value: op for op in interruptible(ops) if op.f == "add" and op.status != "fail" and op.value not in removed
+    }
+    reads = [op for op in interruptible(ops) if op.f == "read" and op.status == "ok" and op.returned]
     evidence = sorted([*reads, *(add for add in adds.values() if add.returned)], key=_return_rank, reverse=True)
     present_since: dict[Hashable, float] = {}
     already_read: set[Hashable] = set()
     last_miss: dict[Hashable, tuple[Operation, Symptom]] = {}
     missing: set[Hashable] = set()
-    for read in paced(reads):
+    for read in interruptible(reads):
         while evidence and evidence[-1].return_rank < read.call_rank:
             op = evidence.pop()
-            shown = {op.value} if op.f == "add" else elements(op.result) & adds.keys()
+            shown = {op.value} if op.f == "add" else as_elements(op.result) & adds.keys()
             present_since |= dict.fromkeys(shown - present_since.keys(), return_time(op))
             if op.f == "read":
                 already_read |= shown
-        if not (missing := present_since.keys() - elements(read.result)):
+        if not (missing := present_since.keys() - as_elements(read.result)):
             continue
-        newest_call = max((adds[element].call_rank for element in elements(read.result) & adds.keys()), default=-1)
+        newest_call = max((adds[element].call_rank for element in as_elements(read.result) & adds.keys()), default=-1)
         for element in missing:
             symptoms = Symptom.REGRESSION if element in already_read else Symptom.NONE
             last_miss[element] = read, (symptoms | Symptom.GAP if adds[element].return_rank < newest_call else symptoms)
@@ -344,15 +346,17 @@ def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
 
     Later additions hide which one is missing, so a read is known to be stale only if a later total is high enough.
     """
-    adds = sorted((op for op in paced(ops) if op.f == "add" and op.returned and op.status == "ok"), key=_return_rank)
+    adds = sorted(
+        (op for op in interruptible(ops) if op.f == "add" and op.returned and op.status == "ok"), key=_return_rank
+    )
     if not only_grows(ops):
         return
     totals = list(accumulate((add.value for add in adds), initial=initial))
-    reads = [op for op in paced(ops) if op.returned and reports_total(op) and type(op.result) is int]
+    reads = [op for op in interruptible(ops) if op.returned and reports_total(op) and type(op.result) is int]
     reads_by_return = sorted(reads, key=_return_rank)
     highest_read = list(accumulate((read.result for read in reads_by_return), max, initial=initial))
     has_caught_up = False
-    for read in paced(reads[::-1]):
+    for read in interruptible(reads[::-1]):
         completed = bisect_left(adds, read.call_rank, key=_return_rank)
         if read.result >= totals[completed]:
             has_caught_up = True
@@ -365,7 +369,7 @@ def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
 
 
 def only_grows(ops: Iterable[Operation]) -> bool:
-    return all(type(op.value) is int and op.value >= 0 for op in paced(ops) if op.f == "add")
+    return all(type(op.value) is int and op.value >= 0 for op in interruptible(ops) if op.f == "add")
 
 
 # -- banks

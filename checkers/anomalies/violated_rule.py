@@ -6,7 +6,7 @@ Neither contains anything that varies by chance: keys, values, times, processes 
 
 from splitbrain.checkers.anomalies.classify import VERSIONED_REGISTERS
 from splitbrain.checkers.anomalies.legacy_rule import UNEXPLAINED, BrokenRule, legacy_rule
-from splitbrain.checkers.history.display import LOOKS
+from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import AnomalyName, Violation
@@ -35,4 +35,4 @@ def _describe_kind(op: Operation) -> str:
     """Return the name of the operation, with its outcome if that is a failure, or no value where one is expected."""
     if op.status == "fail":
         return f"{op.f} {'mismatch' if op.error == 'mismatch' else 'failed'}"
-    return f"{op.f} empty" if op.f in LOOKS and op.f != "read" and op.result is None else str(op.f)
+    return f"{op.f} empty" if op.f in READ_OPERATIONS and op.f != "read" and op.result is None else str(op.f)

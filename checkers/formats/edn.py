@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from splitbrain.checkers.formats.edn_atoms import EdnError, Word, atom, character, text
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, make_room, too_deep
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.checkers.history.values import Map, freeze
 
@@ -40,7 +40,7 @@ class Pair(list[Any]):
     """A vector of two that was tagged as a pair, as by `jepsen.independent`."""
 
 
-def forms(lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT) -> Iterator[tuple[int, Any]]:
+def forms(lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT_LIMITS) -> Iterator[tuple[int, Any]]:
     """Yield (first line, form) of every form in a file, also from within one vector or list around all of them.
 
     Maps are dicts, vectors and lists are lists. Raises HistoryError.
@@ -77,7 +77,7 @@ class Reader:
     began, `held` how many characters of it have been read, and `stop` where in its text the last form ended.
     """
 
-    def __init__(self, around: bool = False, limits: FileLimits = DEFAULT) -> None:
+    def __init__(self, around: bool = False, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self._limits = limits
         self.first = 0
         self.held = self.stop = 0
@@ -157,8 +157,8 @@ class Reader:
     def _open(self, bracket: str) -> None:
         depth = len(self._stack)
         if depth > self._base + self._limits.nesting:  # not counting the map of the operation
-            raise EdnError(too_deep(self._limits))
-        make_room(self._limits, depth)
+            raise EdnError(too_deep_message(self._limits))
+        raise_recursion_limit(self._limits, depth)
         self._stack.append((bracket, []))
         if self._may_open and depth == 1 and bracket in "[(" and not self._to_be_dropped():
             self._may_open, self._base, self._may_be_form = False, 2, True

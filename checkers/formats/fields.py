@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.history.columnar.events import TYPES
-from splitbrain.checkers.history.display import LOOKS, one_line, shown
+from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
-from splitbrain.checkers.history.timestamps import stamp
+from splitbrain.checkers.history.timestamps import parse_timestamp
 
 Record = Mapping[str, Any]
 OURS = frozenset(Event.__struct_fields__)
 ROLES = (*Event.__struct_fields__, "result", "start", "end")
-QUERIES = LOOKS | {"drain", "generate"}
+QUERIES = READ_OPERATIONS | {"drain", "generate"}
 """Operations that are called for their results."""
 
 UNITS = ("ns|nanos(econds)?", "us|micros(econds)?", "ms|millis(econds)?", "s|secs?|seconds")
@@ -114,9 +114,9 @@ class Fields:
             if found.get(role) is None:
                 raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {FORMS}")
         if type(process) in (list, dict) or type(f) is not str:
-            expected = "a process must be a whole number or a string, and f must be the name of an operation"
+            expected = "a process must be an integer or a string, and f must be the name of an operation"
             raise HistoryError(
-                f"{self.source}:{line}: not an event: process {shown(process)}, f {shown(f)}; {expected}"
+                f"{self.source}:{line}: not an event: process {format_value(process)}, f {format_value(f)}; {expected}"
             )
         if self.are_operations:
             events = self._operation(found, f"of line {line}" if process is None else process, f.lower(), line)
@@ -154,7 +154,7 @@ class Fields:
         self.names = {role: role for role in roles if role in new and role not in taken} | self.names
         for role, pattern in (*zip(roles, roles, strict=True), *aliases.items()) if aliases else ():
             fitting = [name for name in new if name not in self.names.values() and is_called(name, pattern)]
-            if len(fitting) == 1 and (role != "time" or stamp(record[fitting[0]]) is not None):
+            if len(fitting) == 1 and (role != "time" or parse_timestamp(record[fitting[0]]) is not None):
                 self.names.setdefault(role, fitting[0])
 
     def _ignore(self, record: Record, line: int, event: Event) -> None:
@@ -172,7 +172,7 @@ class Fields:
                 usual = self.names.get(role, role)
                 raise HistoryError(
                     one_line(
-                        f"{self.source}:{line}: the field {shown(name)} says {shown(value)}, but was ignored; "
+                        f"{self.source}:{line}: the field {format_value(name)} says {format_value(value)}, but was ignored; "
                         f"use --field {role}={name} if the operation did not succeed, or else --field {role}={usual}"
                     )
                 )
@@ -196,8 +196,8 @@ class Fields:
         status = OUTCOMES.get(str(_plain(kind)).lower()) or HTTP.get(str(kind))
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (nobody knows)"
-            raise HistoryError(f"{self.source}:{line}: {self.names['type']} {shown(kind)}; {expected}")
-        if stamp(found.get("end")) != MISSING:
+            raise HistoryError(f"{self.source}:{line}: {self.names['type']} {format_value(kind)}; {expected}")
+        if parse_timestamp(found.get("end")) != MISSING:
             return status
         if status == "fail":
             raise HistoryError(f"{self.source}:{line}: it failed but has no end; add one, or record it as info")
@@ -215,7 +215,7 @@ class Fields:
         if self.are_operations:
             start, end = self.names["start"], self.names["end"]
             if len({_unit(start), _unit(end)} - {None}) > 1:
-                problem = f"{shown(start)} and {shown(end)} are in different units"
+                problem = f"{format_value(start)} and {format_value(end)} are in different units"
                 raise HistoryError(f"{self.source}: {problem}; record both times in one unit")
 
 

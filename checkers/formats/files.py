@@ -17,8 +17,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, too_long
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, too_long_message
 from splitbrain.checkers.history.operation import HistoryError
 
 if TYPE_CHECKING:
@@ -64,10 +64,10 @@ class Lines(io.BufferedReader):
         """Raise if a line, `lines` after the last one read, has too many bytes."""
         where = f"{self._source}:{self._number + lines + 1}:"
         if size > self._limits.line_bytes:
-            raise HistoryError(f"{where} {too_long(self._limits)}")
+            raise HistoryError(f"{where} {too_long_message(self._limits)}")
         if size > self._most:
             self._meter.spend(0, size)
-            raise SpentError(f"{where} {self._meter.exhausted} while this line was read")
+            raise BudgetExceededError(f"{where} {self._meter.exhausted} while this line was read")
 
     def blocks(self) -> Iterator[bytes]:
         """Yield the rest in blocks of whole lines. The last line may be incomplete."""
@@ -96,10 +96,12 @@ def line_count(block: bytes) -> int:
 
 
 @contextmanager
-def open_binary(path: Path | str, *, limits: FileLimits = DEFAULT, meter: Meter | None = None) -> Iterator[Lines]:
+def open_binary(
+    path: Path | str, *, limits: FileLimits = DEFAULT_LIMITS, meter: Meter | None = None
+) -> Iterator[Lines]:
     """Open the file for reading bytes, decompressed and without a byte order mark.
 
-    Malformed content raises HistoryError when it is reached, and SpentError once the meter's time is over.
+    Malformed content raises HistoryError when it is reached, and BudgetExceededError once the meter's time is over.
     """
     source, meter = str(path), meter or Meter(Budget())
     with _PipeReader(path, source, meter) as raw:
@@ -137,7 +139,7 @@ class _PipeReader(io.RawIOBase):
         if not (ready and self._meter.read_clock()):
             self._meter.read_clock()
             why = self._meter.exhausted or "the time budget is spent"
-            raise SpentError(f"{why} while {self._source} was read, after {self._taken:,} bytes")
+            raise BudgetExceededError(f"{why} while {self._source} was read, after {self._taken:,} bytes")
         count = self._file.readinto(buffer) or 0
         self._taken += count
         return count

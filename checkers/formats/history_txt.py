@@ -18,14 +18,14 @@ from splitbrain.checkers.formats.jepsen_lines import (
     shown,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 FORM = "0\\t:invoke\\t:read\\tnil"
 
 
 def events(
-    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT
+    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
     operations = Operations(source, limits)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats import edn
 from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.formats.fields import Fields
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process
 from splitbrain.checkers.history.values import freeze
 
@@ -45,7 +45,7 @@ class Clients:
 
 
 def events(
-    lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT, fields: Fields | None = None
+    lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT_LIMITS, fields: Fields | None = None
 ) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
     clients, fields = Clients(), fields or Fields(source)

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from splitbrain.checkers.formats.edn import Reader
 from splitbrain.checkers.formats.edn_atoms import EdnError, Word
 from splitbrain.checkers.formats.jepsen_edn import Clients, name
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
 
 Fields = tuple[str, Any, str | None]  # f, value and error
@@ -46,7 +46,7 @@ class OperationLines:
 class Operations:
     """Turns the operations of one file into events."""
 
-    def __init__(self, source: str, limits: FileLimits = DEFAULT) -> None:
+    def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self._source, self._limits = source, limits
         self._clients = Clients()
         self._more: Iterator[tuple[int, str]] = iter(())

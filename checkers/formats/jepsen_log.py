@@ -29,7 +29,7 @@ from splitbrain.checkers.formats.jepsen_lines import (
     shown,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
@@ -133,7 +133,7 @@ def _of_failed_cas(error: str, of_2015: bool) -> str:
 
 
 def events(
-    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT
+    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError, also if no line is an operation."""
     log = JepsenLog(source, limits)

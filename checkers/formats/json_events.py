@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats.fields import Fields
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, too_deep
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, too_deep_message
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 TOKEN = rb'(?s)"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\[\]{}]|[^\s,"\[\]{}]+|"'
@@ -17,13 +17,13 @@ EXPECTED = "expected an array of JSON objects, each an event"
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
-def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits = DEFAULT) -> Iterator[tuple[int, Event]]:
+def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits = DEFAULT_LIMITS) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
     for line, text in _objects(lines, fields.source, limits):
         try:
             found = record(text)
         except RecursionError:
-            raise HistoryError(f"{fields.source}:{line}: {too_deep(limits)}") from None
+            raise HistoryError(f"{fields.source}:{line}: {too_deep_message(limits)}") from None
         except (msgspec.DecodeError, ValueError) as error:
             raise HistoryError(f"{fields.source}:{line}: not an event: {error}; {EXPECTED}") from None
         for event in fields.events(found, line):
@@ -78,7 +78,7 @@ class _Splitter:
             elif token in (b"{", b"["):
                 self._depth += 1
                 if self._depth > self._limits.nesting + 1:
-                    raise HistoryError(f"{self._source}:{self._first}: {too_deep(self._limits)}")
+                    raise HistoryError(f"{self._source}:{self._first}: {too_deep_message(self._limits)}")
             elif token in (b"}", b"]"):
                 self._depth -= 1
                 if not self._depth:

@@ -14,7 +14,7 @@ from splitbrain.checkers.formats.files import line_count, open_binary
 from splitbrain.checkers.formats.json_events import record
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits, make_room, too_deep
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
 
 TruncatedTail = Literal["error", "drop"]
@@ -61,7 +61,7 @@ def events(lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail) -
 
 
 def _of_ours(blocks: Iterable[bytes], source: str, truncated_tail: TruncatedTail) -> Iterator[Batch]:
-    return _batches(blocks, _Decoder(source, DEFAULT), truncated_tail)
+    return _batches(blocks, _Decoder(source, DEFAULT_LIMITS), truncated_tail)
 
 
 def batches(
@@ -109,7 +109,7 @@ class _Decoder:
         try:
             return self._typed.decode_lines(block) if self._typed else ()
         except RecursionError:
-            make_room(self._limits)
+            raise_recursion_limit(self._limits)
         except (msgspec.DecodeError, UnicodeDecodeError):
             pass
         return ()
@@ -130,10 +130,10 @@ class _Decoder:
     def _record(self, line: bytes, number: int) -> dict[str, Any]:
         try:
             if len(line) > self._limits.nesting:
-                make_room(self._limits, line.count(b"[") + line.count(b"{"))
+                raise_recursion_limit(self._limits, line.count(b"[") + line.count(b"{"))
             return record(line)
         except RecursionError:
-            raise HistoryError(f"{self.source}:{number}: {too_deep(self._limits)}") from None
+            raise HistoryError(f"{self.source}:{number}: {too_deep_message(self._limits)}") from None
         except (msgspec.DecodeError, ValueError) as error:
             raise self._no_event(number, error) from None
 

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Budget, Meter, paced_by
+from splitbrain.checkers.budget import Budget, Meter, interruptible_by
 from splitbrain.checkers.formats import independent_keys, json_events, jsonl, packed_values, unmapped_fields
 from splitbrain.checkers.formats.detect import Format, detect
 from splitbrain.checkers.formats.fields import Fields
@@ -21,10 +21,10 @@ from splitbrain.checkers.formats.files import history_in, open_binary
 from splitbrain.checkers.formats.independent_keys import Keyed, Numbered
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.event_order import Disorder, TimeOrder, disorder
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.event_order import Disorder, TimeOrder, classify_disorder
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event
-from splitbrain.checkers.models.multi_register import without_null
+from splitbrain.checkers.models.multi_register import strip_null_read
 from splitbrain.checkers.models.transactions import has_appends
 
 FailedCas = Literal["auto", "observe", "ignore"]
@@ -77,9 +77,9 @@ class Reading(msgspec.Struct, frozen=True):
     """A history, the format it was in, and whether its values were [key value] pairs that were split.
 
     `fields` says which were renamed or ignored. `doubt` is a question to ask before the history is called invalid. If
-    lines and times disagree and either may be right, `disorder` says how, and `by_time` returns the other order.
-    With `ties`, the history lacks the order of some processes, whose times are equal. `about_tokens` is a question to
-    ask before a fenced lock is called valid.
+    lines and times disagree and either may be right, `classify_disorder` says how, and `by_time` returns the other
+    order. With `ties`, the history lacks the order of some processes, whose times are equal. `about_tokens` is a
+    question to ask before a fenced lock is called valid.
     """
 
     history: History
@@ -93,18 +93,24 @@ class Reading(msgspec.Struct, frozen=True):
     about_tokens: str = ""
 
 
-def read(path: Path | str, *, limits: FileLimits = DEFAULT, meter: Meter | None = None, **conventions: str) -> History:
+def read(
+    path: Path | str, *, limits: FileLimits = DEFAULT_LIMITS, meter: Meter | None = None, **conventions: str
+) -> History:
     """Return the history in a file, plain or compressed, in a directory, or from standard input (-).
 
     The `conventions` are the fields of `Conventions`. `limits` bound what is read at all. `meter` is that of the
-    following check: reading counts against it, and raises SpentError when its budget is spent. Raises HistoryError,
-    which names file and line, or OSError.
+    following check: reading counts against it, and raises BudgetExceededError when its budget is spent. Raises
+    HistoryError, which names file and line, or OSError.
     """
     return load(path, msgspec.convert(conventions, Conventions), limits=limits, meter=meter).history
 
 
 def load(
-    path: Path | str, conventions: Conventions = USUAL, *, limits: FileLimits = DEFAULT, meter: Meter | None = None
+    path: Path | str,
+    conventions: Conventions = USUAL,
+    *,
+    limits: FileLimits = DEFAULT_LIMITS,
+    meter: Meter | None = None,
 ) -> Reading:
     """Return the same with what was found out about the file. It is read only once, so that it may be a pipe."""
     form, path = conventions.form, history_in(path)
@@ -124,7 +130,7 @@ def load(
         else:
             keyed = _add_events(recording, _events(form, chain(begin, file), fields, tail, limits), conventions)
     fields.require_complete(len(recording))
-    with paced_by(meter or Meter(Budget())):
+    with interruptible_by(meter or Meter(Budget())):
         reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
     unmapped_fields.require_values(fields, reading.history)
     doubt, about_tokens = (
@@ -146,9 +152,9 @@ def _add_batches(
         batches = chain(taken, batches)
         is_plain = not packed_values.unpacker(first, source) and not independent_keys.is_keyed(first, source)
         if is_plain and len(first) > independent_keys.LOOK and has_appends(event.value for _, event in first):
-            from splitbrain.checkers.history.columnar.lazy_json import TextTable
+            from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 
-            recording.table, fields.raw_values, keyed = TextTable(source, recording.table.limits), True, "no"
+            recording.table, fields.raw_values, keyed = LazyJsonTable(source, recording.table.limits), True, "no"
     if not is_plain:
         return _add_events(recording, _numbered(batches), conventions)
     for numbers, found in batches if keyed == "no" else independent_keys.whole_batches(batches, source):
@@ -190,10 +196,10 @@ def _are_ours(conventions: Conventions) -> bool:
 
 def _ordered(recording: Recording, form: Format, keyed: bool, order: Order) -> Reading:
     pairs = recording.pair()
-    found = disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
+    found = classify_disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
     if order == "time" or found is Disorder.JOINED:
         times = TimeOrder(recording, pairs)
-        history = times.relaxed()
+        history = times.relaxed_history()
         history.note = "" if order == "time" else JOINED
         return Reading(history, form, keyed, ties=None if times.is_exact else times)
     other = None if found is Disorder.NONE else partial(TimeOrder, recording, pairs)
@@ -231,7 +237,7 @@ def _as_ours(
             if event.f == "read" and event.value is None:
                 event = replace(event, type="info")
             elif event.f == "txn" and isinstance(event.value, list):
-                event = replace(event, value=[without_null(step) for step in event.value])
+                event = replace(event, value=[strip_null_read(step) for step in event.value])
         yield line, event
 
 

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from splitbrain.checkers.formats.fields import OUTCOMES, QUERIES, RESULT, Fields, is_called
 from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.history.display import UPDATES, listed, one_line, shown
+from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.values import TRUE
-from splitbrain.checkers.models.normalize_replies import token_of
+from splitbrain.checkers.models.normalize_replies import parse_token
 
 HARMLESS = r".*(latency|duration|elapsed|time|node|host|server|id|attempts?|retries|exception|final|debug)(ns|us|ms|s)?"
 TOKEN = r".*(token|fence)"
@@ -22,11 +22,11 @@ def note(fields: Fields) -> str:
 
 
 def _notes(fields: Fields) -> Iterator[str]:
-    renamed = [f"{shown(name)} as {role}" for role, name in fields.names.items() if name != role]
+    renamed = [f"{format_value(name)} as {role}" for role, name in fields.names.items() if name != role]
     if renamed:
         yield f"read {', '.join(renamed)}"
     if fields.ignored:
-        yield f"ignored {listed(fields.ignored, 12)}"
+        yield f"ignored {format_values(fields.ignored, 12)}"
     if fields.remarks:
         lines = "1 line" if fields.remarks == 1 else f"{fields.remarks} lines"
         yield f"skipped {lines} without a process, from line {fields.first_remark}"
@@ -54,7 +54,9 @@ def _require_results(fields: Fields, history: History) -> None:
     if f and any(one.f == f and one.value is not None for one in history):
         value, result = fields.names["value"], fields.names["result"]
         options = f"use --field result={value} if that holds the result, or else --field result={result}"
-        raise HistoryError(one_line(f"{fields.source}: {f} has a {shown(value)}, never a {shown(result)}; {options}"))
+        raise HistoryError(
+            one_line(f"{fields.source}: {f} has a {format_value(value)}, never a {format_value(result)}; {options}")
+        )
 
 
 def _without_results(history: History, names: frozenset[str], blank: object = None) -> str:
@@ -73,7 +75,7 @@ def doubt(fields: Fields, history: History) -> str:
     if fields.first_stated_ok and fields.first_assumed_ok and "type" not in fields.given:
         where, name = f"{fields.source}:{fields.first_assumed_ok}", fields.names["type"]
         return one_line(
-            f"{where}: no {shown(name)}, unlike line {fields.first_stated_ok}, and invalid if that means success; "
+            f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, and invalid if that means success; "
             f"write ok, fail or info, or confirm with --field type={name}"
         )
     if fields.first_not_found and "error" not in fields.given:
@@ -95,7 +97,11 @@ def doubt(fields: Fields, history: History) -> str:
 def about_tokens(fields: Fields, history: History) -> str:
     """Return the question to ask before a fenced lock is called valid, or ""."""
     for name, (_, value, event) in fields.ignored.items() if "result" not in fields.given else ():
-        if (event.f, event.type) == ("acquire", "ok") and token_of(value) is not None and not is_called(name, HARMLESS):
+        if (
+            (event.f, event.type) == ("acquire", "ok")
+            and parse_token(value) is not None
+            and not is_called(name, HARMLESS)
+        ):
             is_told = any(one.version is not None for one in history.columns.examples)
             if not is_told and _without_results(history, frozenset({"acquire"}), TRUE):
                 return _question(fields, name, "result", "no acquire has a fencing token")
@@ -105,4 +111,4 @@ def about_tokens(fields: Fields, history: History) -> str:
 def _question(fields: Fields, name: str, role: str, problem: str) -> str:
     where, usual = f"{fields.source}:{fields.ignored[name].line}", "value" if role == "result" else role
     options = f"use --field {role}={name} if it holds the {role}, or else --field {role}={usual}"
-    return one_line(f"{where}: {problem}, but the field {shown(name)} was ignored; {options}")
+    return one_line(f"{where}: {problem}, but the field {format_value(name)} was ignored; {options}")

@@ -1,11 +1,11 @@
-"""Operations as parts of a sentence: `process 3 read null (version 0)`."""
+"""Describe operations as clauses of a sentence: `process 3 read null (version 0)`."""
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.display import LOOKS, UPDATES, has_result, one_line, shown
+from splitbrain.checkers.history.display import READ_OPERATIONS, UPDATES, format_value, has_result, one_line
 from splitbrain.checkers.history.operation import Operation
 
-PAST = {
+PAST_TENSE = {
     "write": "wrote",
     "get": "got",
     "put": "put",
@@ -23,47 +23,51 @@ PAST = {
 }
 
 
-def did(operation: Operation) -> str:
-    """Return who did what, in the past tense."""
-    one = operation
-    version = "" if one.version is None or one.status == "info" else f" (version {one.version})"
-    what = _answered(one) if one.status == "ok" else _failed(one) if one.status == "fail" else f"called {_call(one)}"
-    return one_line(f"process {one.process} {what}{version}")
+def describe_operation(op: Operation) -> str:
+    """Return a past-tense clause that names the process, the operation and its outcome."""
+    version = "" if op.version is None or op.status == "info" else f" (version {op.version})"
+    if op.status == "ok":
+        action = _describe_success(op)
+    elif op.status == "fail":
+        action = _describe_failure(op)
+    else:
+        action = f"called {_describe_call(op)}"
+    return one_line(f"process {op.process} {action}{version}")
 
 
-def _answered(one: Operation) -> str:
-    if one.recorded_as == "delete":
+def _describe_success(op: Operation) -> str:
+    if op.recorded_as == "delete":
         return "deleted it"
-    if one.recorded_as == "drain":
-        return "drained it to the end" if one.result is None else f"drained {shown(one.result)}"
-    f = str(one.f)
-    pair = _pair(one)
+    if op.recorded_as == "drain":
+        return "drained it to the end" if op.result is None else f"drained {format_value(op.result)}"
+    f = str(op.f)
+    pair = _format_cas_pair(op)
     if pair is not None:
         return f"replaced {pair[0]} by {pair[1]}"
-    if f not in PAST:
-        return f"called {_call(one)}" + (f" and got {shown(one.result)}" if has_result(one) else "")
-    if f in LOOKS or (f not in UPDATES and one.value is None and has_result(one)):
-        return f"{PAST[f]} {shown(one.result)}"
-    owner = f" for {shown(one.value)}" if f in ("acquire", "release") and one.value is not None else ""
-    given = f" {shown(one.value)}" if f in UPDATES else owner
-    return f"{PAST[f]}{given}" + (f" and got {shown(one.result)}" if has_result(one) else "")
+    if f not in PAST_TENSE:
+        return f"called {_describe_call(op)}" + (f" and got {format_value(op.result)}" if has_result(op) else "")
+    if f in READ_OPERATIONS or (f not in UPDATES and op.value is None and has_result(op)):
+        return f"{PAST_TENSE[f]} {format_value(op.result)}"
+    owner = f" for {format_value(op.value)}" if f in ("acquire", "release") and op.value is not None else ""
+    argument = f" {format_value(op.value)}" if f in UPDATES else owner
+    return f"{PAST_TENSE[f]}{argument}" + (f" and got {format_value(op.result)}" if has_result(op) else "")
 
 
-def _failed(one: Operation) -> str:
-    pair = _pair(one)
-    if pair is None or one.error != "mismatch":
-        return f"failed to {_call(one)}"
-    return f"could not replace {pair[0]}" + ("" if one.actual is UNSET else f", since it saw {shown(one.actual)}")
+def _describe_failure(op: Operation) -> str:
+    pair = _format_cas_pair(op)
+    if pair is None or op.error != "mismatch":
+        return f"failed to {_describe_call(op)}"
+    return f"could not replace {pair[0]}" + ("" if op.actual is UNSET else f", since it saw {format_value(op.actual)}")
 
 
-def _call(one: Operation) -> str:
-    if one.recorded_as:
-        return one.recorded_as
-    return f"{one.f}" if one.value is None and str(one.f) not in UPDATES else f"{one.f} {shown(one.value)}"
+def _describe_call(op: Operation) -> str:
+    if op.recorded_as:
+        return op.recorded_as
+    return f"{op.f}" if op.value is None and str(op.f) not in UPDATES else f"{op.f} {format_value(op.value)}"
 
 
-def _pair(one: Operation) -> tuple[str, str] | None:
-    """Return the values of a compare-and-set."""
-    if str(one.f) != "cas" or not isinstance(one.value, tuple) or len(one.value) != 2:
+def _format_cas_pair(op: Operation) -> tuple[str, str] | None:
+    """Return the formatted old and new values of a compare-and-set, or None for any other operation."""
+    if str(op.f) != "cas" or not isinstance(op.value, tuple) or len(op.value) != 2:
         return None
-    return shown(one.value[0]), shown(one.value[1])
+    return format_value(op.value[0]), format_value(op.value[1])

@@ -1,7 +1,7 @@
-"""Times as they are printed in windows.
+"""Format the times of operations in counterexamples.
 
-Small whole numbers, such as lines of a log, are printed as they are. If a run spans a million units or more, they are
-taken for nanoseconds, and printed in milliseconds since the start.
+Small integers, such as line numbers of a log, are printed unchanged. If a run spans a million units or more, the unit
+is assumed to be nanoseconds, and times are printed in milliseconds since the start.
 """
 
 from collections.abc import Iterable
@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import Operation
 
-NANOSECONDS = 1_000_000  # units from which on a run is taken to be in nanoseconds
-NS_A_MS = 1e6
-CLOCK_NS = 10**15
-"""Nanoseconds from here on are the time of a clock; smaller ones were counted from the start of a run, as in Jepsen."""
+MIN_NANOSECOND_SPAN = 1_000_000  # a run that spans this many units is assumed to be timed in nanoseconds
+NS_PER_MS = 1e6
+MIN_WALL_CLOCK_NS = 10**15
+"""Larger times are wall-clock timestamps. Smaller times are relative to the start of the run, as in Jepsen."""
 
 
 class TimeSpan(NamedTuple):
@@ -25,50 +25,54 @@ class TimeSpan(NamedTuple):
 UNKNOWN_SPAN = TimeSpan()
 
 
-class Times:
-    """The times of some operations in readable form, or their lines if a time is missing.
+class TimeFormatter:
+    """Formats the times of a group of operations, or their line numbers if any time is missing.
 
-    `unit` belongs in the title above them, `suffix` behind a single time. Both are "" if the unit is unknown.
+    `unit` is appended to the title of a table, and `suffix` to a single time. Both are "" if the unit is unknown.
     """
 
     def __init__(self, operations: Iterable[Operation], span: TimeSpan) -> None:
-        ones = list(operations)
-        self._timed = all(
-            one.call_time is not None and (one.return_time is not None or not one.returned) for one in ones
+        ops = list(operations)
+        self._has_times = all(
+            op.call_time is not None and (op.return_time is not None or not op.returned) for op in ops
         )
-        ends = [time for one in ones for time in (one.call_time, one.return_time) if time is not None]
+        ends = [time for op in ops for time in (op.call_time, op.return_time) if time is not None]
         start, last = span.start, max([span.last, *ends])
-        self._in_ms = self._timed and all(isinstance(time, int) for time in ends) and last - start >= NANOSECONDS
-        is_clock = start >= CLOCK_NS if self._in_ms else abs(last) >= NANOSECONDS or any(map(_is_fraction, ends))
-        self._start = start if is_clock else 0
-        self.unit = ", times in ms" if self._in_ms else "" if self._timed else ", by line"
+        self._in_ms = (
+            self._has_times and all(isinstance(time, int) for time in ends) and last - start >= MIN_NANOSECOND_SPAN
+        )
+        is_wall_clock = (
+            start >= MIN_WALL_CLOCK_NS if self._in_ms else abs(last) >= MIN_NANOSECOND_SPAN or any(map(_is_float, ends))
+        )
+        self._start = start if is_wall_clock else 0
+        self.unit = ", times in ms" if self._in_ms else "" if self._has_times else ", by line"
         self.suffix = " ms" if self._in_ms else ""
 
-    def called(self, operation: Operation) -> str:
+    def format_call(self, operation: Operation) -> str:
         """Return when the operation was called."""
         time = operation.call_time
-        return self._of(time) if self._timed and time is not None else str(operation.line)
+        return self._format_time(time) if self._has_times and time is not None else str(operation.line)
 
-    def returned(self, operation: Operation) -> str:
+    def format_return(self, operation: Operation) -> str:
         """Return when the operation returned, or "open"."""
         if not operation.returned:
             return "open"
         time = operation.return_time
-        return self._of(time) if self._timed and time is not None else str(operation.return_line)
+        return self._format_time(time) if self._has_times and time is not None else str(operation.return_line)
 
     def when(self, operation: Operation) -> str:
-        """Return both: `1.520 to 3.104 ms`."""
-        called = f"{self.called(operation)}"
+        """Format the call and the return as an interval: `1.520 to 3.104 ms`."""
+        called = f"{self.format_call(operation)}"
         if not operation.returned:
             return f"{called}{self.suffix}, never returned"
-        return f"{called} to {self.returned(operation)}{self.suffix}"
+        return f"{called} to {self.format_return(operation)}{self.suffix}"
 
-    def _of(self, time: float) -> str:
+    def _format_time(self, time: float) -> str:
         if self._in_ms:
-            return f"{(time - self._start) / NS_A_MS:.3f}"
-        since = time - self._start
-        return f"{since:.6f}" if _is_fraction(since) else str(since)
+            return f"{(time - self._start) / NS_PER_MS:.3f}"
+        elapsed = time - self._start
+        return f"{elapsed:.6f}" if _is_float(elapsed) else str(elapsed)
 
 
-def _is_fraction(time: float) -> bool:
+def _is_float(time: float) -> bool:
     return isinstance(time, float)

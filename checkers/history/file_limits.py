@@ -1,19 +1,19 @@
-"""Limits on what is read from a file, so that no file can exhaust the machine."""
+"""Limits on input files, so that no file can exhaust the machine's resources."""
 
 import sys
 
 import msgspec
 
 MEBI = 1 << 20
-SHALLOW = 30  # levels that need no preparation
-FRAMES_A_LEVEL, FRAMES_AT_LEAST = 8, 2000  # recursion needed to check and print a nested value
+MAX_SAFE_DEPTH = 30  # nesting levels that fit within Python's default recursion limit
+FRAMES_PER_LEVEL, BASE_FRAMES = 8, 2000  # recursion needed to check and print a nested value
 
 
 class FileLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The limits of one file.
+    """The limits for one file.
 
-    `line_bytes`: length of a line. `nesting`: depth of lists within lists in a value. `ratio`: how many times its size
-    a compressed file may unpack to.
+    `line_bytes` is the maximum length of a line, `nesting` the maximum depth of nested lists in a value, and `ratio`
+    the maximum compression ratio of a compressed file.
     """
 
     line_bytes: int = 64 * MEBI
@@ -21,24 +21,24 @@ class FileLimits(msgspec.Struct, frozen=True, kw_only=True):
     ratio: int = 1000
 
 
-DEFAULT = FileLimits()
+DEFAULT_LIMITS = FileLimits()
 
 
-def make_room(limits: FileLimits, levels: int | None = None) -> None:
-    """Raise Python's recursion limit if values are nested so deeply that it matters (None: unknown).
+def raise_recursion_limit(limits: FileLimits, levels: int | None = None) -> None:
+    """Raise Python's recursion limit if a value nested `levels` deep (None: unknown) may need it.
 
-    It stays raised, since such a value may be printed later.
+    The limit is not restored, since the value may be printed later.
     """
-    if levels is not None and levels <= SHALLOW:
+    if levels is not None and levels <= MAX_SAFE_DEPTH:
         return
-    sys.setrecursionlimit(max(sys.getrecursionlimit(), FRAMES_AT_LEAST + FRAMES_A_LEVEL * limits.nesting))
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), BASE_FRAMES + FRAMES_PER_LEVEL * limits.nesting))
 
 
-def too_deep(limits: FileLimits) -> str:
+def too_deep_message(limits: FileLimits) -> str:
     """Return the message for a value that is nested too deeply."""
     return f"lists more than {limits.nesting:,} deep; flatten it, or raise the limit (--max-nesting)"
 
 
-def too_long(limits: FileLimits) -> str:
+def too_long_message(limits: FileLimits) -> str:
     """Return the message for a line that is too long."""
     return f"a line of more than {limits.line_bytes:,} bytes; break it up, or raise the limit (--max-line)"

@@ -1,10 +1,10 @@
-"""A history: the operations that clients saw, validated and in order.
+"""A history: the operations that clients performed, validated and ordered.
 
-Only ranks are ever compared, and no two are equal: `a` precedes `b` if and only if `a.return_rank < b.call_rank`.
-Events are ranked in the order in which they were written down: by line, or by `index` if every event has one. Their
-times decide nothing, since workers often take the time before they append; `checkers.history.event_order` has the
-exceptions. Operations given as intervals are ranked by time. Intervals are closed: at equal times, calls come before
-returns.
+Every call and return has a distinct rank, and only ranks are compared: `a` precedes `b` if and only if `a.return_rank <
+b.call_rank`. Events are ranked in the order in which they were recorded: by line, or by `index` if every event has one.
+Their times are ignored, since workers often read the clock before they append to the log; see
+`checkers.history.event_order` for the exceptions. Operations given as intervals are ranked by time. Intervals are
+closed: at equal times, calls come before returns.
 """
 
 from bisect import bisect_left
@@ -12,12 +12,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
 from operator import attrgetter
 
-from splitbrain.checkers.budget import paced
-from splitbrain.checkers.history.columnar.arrays import WORTH_CALLING, grouped
-from splitbrain.checkers.history.columnar.columns import Columns, LazyOperations, cached, events_by_rank, taken
+from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.columnar.arrays import NUMPY_MIN_SIZE, group_by_key
+from splitbrain.checkers.history.columnar.columns import (
+    Columns,
+    LazyOperations,
+    events_by_rank,
+    materialize_if_short,
+    select_operations,
+)
 from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.intervals import checked, ranked
+from splitbrain.checkers.history.intervals import rank_operations, validate_operation
 from splitbrain.checkers.history.operation import (
     NEVER,
     Event,
@@ -58,12 +64,12 @@ class History:
 
     @classmethod
     def of_recording(cls, recording: Recording, pairs: Pairs | None = None) -> "History":
-        """Return the history of events that have been read into columns, and perhaps paired."""
+        """Return the history of a columnar recording. Its events are paired unless `pairs` is given."""
         pairs = pairs or recording.pair()
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
-        operations = cached(recorded)
-        columns = Columns(operations, *recorded.keyed(), pairs.events)
-        return cls(operations, recording.source, columns, recording.disorder())
+        operations = materialize_if_short(recorded)
+        columns = Columns(operations, *recorded.key_column(), pairs.events)
+        return cls(operations, recording.source, columns, recording.describe_disorder())
 
     @classmethod
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
@@ -72,24 +78,26 @@ class History:
         Operations without times must come from another history, whose order they keep.
         """
         operations = list(operations)
-        if any(map(_lacks_a_time, operations)) and _are_ranked(operations):
+        if any(map(_lacks_a_time, operations)) and _has_distinct_ranks(operations):
             return cls(sorted(operations, key=_call_rank), source)
-        found, events = ranked([checked(one, source, number) for number, one in enumerate(paced(operations))])
-        return cls(found, source, Columns.of(found, events))
+        ranked_operations, events = rank_operations(
+            [validate_operation(op, source, number) for number, op in enumerate(interruptible(operations))]
+        )
+        return cls(ranked_operations, source, Columns.of(ranked_operations, events))
 
     def __len__(self) -> int:
         return len(self.operations)
 
     def __iter__(self) -> Iterator[Operation]:
-        return paced(self.operations)
+        return interruptible(self.operations)
 
     def at(self, places: Sequence[int]) -> Sequence[Operation]:
-        """Return the operations at these places, in that order. Those of a long history are not built yet."""
-        return self.operations if places == range(len(self)) else taken(self.operations, places)
+        """Return the operations at the indexes `places`, in that order. For a long history, the result is lazy."""
+        return self.operations if places == range(len(self)) else select_operations(self.operations, places)
 
     def part(self, places: Sequence[int]) -> "History":
-        """Return the history of only the operations at these places, which ascend."""
-        operations = cached(self.at(places))
+        """Return the history of only the operations at the indexes `places`, which must be ascending."""
+        operations = materialize_if_short(self.at(places))
         return History(operations, self.source, self.columns.part(operations, places))
 
     def by_key(self) -> Iterator["History"]:
@@ -100,12 +108,12 @@ class History:
             yield from map(KeySplit(self).part, range(len(self.columns.keys)))
 
     def prefix(self, last: int) -> "History":
-        """Return what was known when the operation at place `last` returned. Open operations are unfinished."""
-        operations = cached(as_of(self.operations, self.operations[last].return_rank))
+        """Return the history up to the return of operation number `last`. Pending operations become indeterminate."""
+        operations = materialize_if_short(prefix_operations(self.operations, self.operations[last].return_rank))
         return History(operations, self.source, self.columns.prefix(operations, ~last))
 
     def place_of(self, operation: Operation) -> int:
-        """Return the place of an operation of this history, or of one with the same call. O(log n)."""
+        """Return the index of the operation of this history that has the same call rank. O(log n)."""
         return bisect_left(self.operations, operation.call_rank, key=_call_rank)
 
     def where(self, operation: Operation) -> str:
@@ -116,40 +124,39 @@ class History:
 
 
 class KeySplit:
-    """A history by key. Keys are numbered in order of size, the smallest first."""
+    """A history partitioned by key. Keys are numbered by their number of operations, in ascending order."""
 
     def __init__(self, whole: History) -> None:
         self.whole, columns = whole, whole.columns
-        self._places, self._events = grouped(columns.key, columns.events, len(columns.keys))
+        self._indexes, self._events = group_by_key(columns.key, columns.events, len(columns.keys))
 
     def places(self, first: int, end: int) -> Sequence[int]:
-        """Return the places of the operations on these keys, key after key."""
-        return self._places.between(first, end)
+        """Return the indexes of the operations on keys `first` to `end` (exclusive), grouped by key."""
+        return self._indexes.between(first, end)
 
     def part(self, number: int, *, lazily: bool = False) -> History:
-        """Return the history of a key; `lazily` if few of its operations are needed."""
-        places, events = self.places(number, number + 1), self._events.between(number, number + 1)
-        operations = taken(self.whole.operations, places)
-        if not lazily or len(places) < WORTH_CALLING:
-            operations = cached(operations)
-        return History(operations, self.whole.source, self.whole.columns.at(operations, places, events))
+        """Return the history of one key. Pass `lazily` if only a few of its operations will be accessed."""
+        indexes, events = self.places(number, number + 1), self._events.between(number, number + 1)
+        operations = select_operations(self.whole.operations, indexes)
+        if not lazily or len(indexes) < NUMPY_MIN_SIZE:
+            operations = materialize_if_short(operations)
+        return History(operations, self.whole.source, self.whole.columns.at(operations, indexes, events))
 
 
-def as_of(operations: Sequence[Operation], rank: int) -> Sequence[Operation]:
-    """Return the operations that had been called by then, those that returned later as unfinished."""
-    begun = bisect_left(operations, rank, key=_call_rank)
+def prefix_operations(operations: Sequence[Operation], rank: int) -> Sequence[Operation]:
+    """Return the operations called before `rank`. Those that returned after it become indeterminate."""
+    called = bisect_left(operations, rank, key=_call_rank)
     if isinstance(operations, LazyOperations):
-        return operations.until(begun, rank)
-    return [one if one.return_rank <= rank else _unfinished(one) for one in operations[:begun]]
+        return operations.until(called, rank)
+    return [op if op.return_rank <= rank else _as_pending(op) for op in operations[:called]]
 
 
-def _unfinished(operation: Operation) -> Operation:
-    """Return the operation as it was before it returned."""
-    one = operation
+def _as_pending(op: Operation) -> Operation:
+    """Return the operation as it was before it returned: indeterminate, and without a result."""
     return Operation(
-        f=one.f, value=one.value, process=one.process, key=one.key, status="info", call_time=one.call_time,
-        call_rank=one.call_rank, call_index=one.call_index, return_index=one.return_index, line=one.line,
-        recorded_as=one.recorded_as,
+        f=op.f, value=op.value, process=op.process, key=op.key, status="info", call_time=op.call_time,
+        call_rank=op.call_rank, call_index=op.call_index, return_index=op.return_index, line=op.line,
+        recorded_as=op.recorded_as,
     )  # fmt: skip
 
 
@@ -157,7 +164,7 @@ def _lacks_a_time(operation: Operation) -> bool:
     return operation.call_time is None or (operation.returned and operation.return_time is None)
 
 
-def _are_ranked(operations: Sequence[Operation]) -> bool:
+def _has_distinct_ranks(operations: Sequence[Operation]) -> bool:
     """Return whether all operations have distinct ranks, as those of a history do."""
-    ranks = [rank for one in operations for rank in (one.call_rank, one.return_rank) if rank != NEVER]
+    ranks = [rank for op in operations for rank in (op.call_rank, op.return_rank) if rank != NEVER]
     return len(set(ranks)) == len(ranks) and all(type(rank) is int and rank >= 0 for rank in ranks)

@@ -1,7 +1,7 @@
-"""Events and operations: what clients did and what they were told.
+"""Events and operations: the requests that clients made and the replies that they received.
 
-An event is one line of history.jsonl. An operation is an invocation together with its completion.
-Not responsible for pairing events up: see `checkers.history.columnar.events`.
+An event is one line of history.jsonl. An operation is an invocation together with its completion. Events are paired
+into operations in `checkers.history.columnar.events`.
 """
 
 from typing import Any, Final, Literal, get_args
@@ -9,7 +9,7 @@ from typing import Any, Final, Literal, get_args
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers.history.display import argument, one_line, outcome
+from splitbrain.checkers.history.display import format_argument, format_outcome, one_line
 from splitbrain.checkers.history.values import PLAIN, exact_key
 
 NEMESIS: Final = "nemesis"
@@ -34,9 +34,9 @@ class HistoryError(ValueError):
 class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One line of a history. `time` is in nanoseconds since the start. Unset fields are not written.
 
-    An event without an index or a time has -1 there, as in Jepsen's histories. None means the same. The `value` of an
-    "ok" event is the result or, if there is none, the argument again. `replied` says that it is the result, even if it
-    equals the argument.
+    A missing index or time is -1, as in Jepsen's histories; None means the same. The `value` of an "ok" event is the
+    result or, if there is none, a copy of the argument. `replied` marks the value as a real result, even if it equals
+    the argument.
     """
 
     index: int = MISSING
@@ -55,14 +55,14 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_defaults=True):
     """An invocation and its outcome.
 
-    `value` is the argument and `result` what came back. `status` is "ok", "fail" (it certainly did not happen, though
-    it may have seen something: `actual`) or "info" (unknown). `echoed` means that the result only repeats the argument,
-    which in some formats stands for no result.
+    `value` is the argument and `result` the return value. `status` is "ok", "fail" (it certainly had no effect, though
+    it may have observed the value `actual`) or "info" (indeterminate). `echoed` means that the result only repeats the
+    argument, which in some formats stands for no result.
 
     Times may be in any unit. An operation given as an interval has a `call_time`; without a `return_time` it never
-    returned, and is treated as "info" whatever its status says. Both are None for events without times. Ranks order all
-    calls and returns of a history. Lines and indexes say where it was recorded, and `recorded_as` under which name, if
-    the model knows it by another: a `delete` is checked as a write of nothing.
+    returned, and is treated as "info" regardless of its status. Both are None for events without times. Ranks order all
+    calls and returns of a history. Lines and indexes say where the operation was recorded. `recorded_as` is its
+    original name if it was translated for the model: a `delete` is checked as a write of null.
     """
 
     f: str
@@ -91,20 +91,19 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
         return self.return_rank != NEVER
 
     def __str__(self) -> str:
-        """Return the operation as people write it: `3: cas [1, 2] -> mismatch, saw 4`."""
+        """Format the operation for people: `3: cas [1, 2] -> mismatch, saw 4`."""
         f, value = (self.recorded_as, None) if self.recorded_as else (self.f, self.value)
-        return one_line(f"{self.process}: {f}{argument(f, self.key, value)}{outcome(self)}")
+        return one_line(f"{self.process}: {f}{format_argument(f, self.key, value)}{format_outcome(self)}")
 
 
-def kind_key(operation: Operation) -> object:
-    """Return a key that is equal for operations which no model can distinguish.
+def kind_key(op: Operation) -> object:
+    """Return a key for the operation's equivalence class: no model can distinguish operations with equal keys.
 
-    It is hashed often, so that it is short for common operations.
+    The key is hashed often, so it is kept short for common operations.
     """
-    one = operation
-    value = one.value if type(one.value) in PLAIN else exact_key(one.value)
-    result = one.result if type(one.result) in PLAIN else exact_key(one.result)
-    if one.status == "ok" and one.version is None and one.actual is UNSET:
-        return (one.f, value, result, one.key, one.echoed)
-    mismatch = one.error == "mismatch"
-    return (one.f, value, result, one.key, one.echoed, one.status, one.version, exact_key(one.actual), mismatch)
+    value = op.value if type(op.value) in PLAIN else exact_key(op.value)
+    result = op.result if type(op.result) in PLAIN else exact_key(op.result)
+    if op.status == "ok" and op.version is None and op.actual is UNSET:
+        return (op.f, value, result, op.key, op.echoed)
+    mismatch = op.error == "mismatch"
+    return (op.f, value, result, op.key, op.echoed, op.status, op.version, exact_key(op.actual), mismatch)

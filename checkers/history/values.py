@@ -1,7 +1,7 @@
-"""Values in a history, made comparable.
+"""Convert the values in a history to a hashable form with strict equality.
 
-In Python 1 == 1.0 == True, and NaN equals nothing, not even itself. But a register that holds 1 must not be read as
-true, and no reply can be compared with NaN.
+In Python, 1 == 1.0 == True, and NaN does not equal itself. But a register that holds 1 must not be read as true, and no
+reply can be compared with NaN.
 """
 
 from collections.abc import Awaitable, Collection, Iterator, Mapping, ValuesView
@@ -19,11 +19,11 @@ class Unseen:
     """The type of UNSEEN."""
 
     def __repr__(self) -> str:
-        return "a text that no get sees"
+        return "a string that no get sees"
 
 
 UNSEEN: Final = Unseen()
-"""Stands for every text that is not the beginning of any text that a `get` returned. It equals no text."""
+"""Represents every string that is not a prefix of the result of any `get`. It equals no string."""
 
 
 class Boolean(msgspec.Struct, frozen=True, eq=False):
@@ -50,23 +50,23 @@ class Boolean(msgspec.Struct, frozen=True, eq=False):
 class Map(Mapping[object, object]):
     """A hashable map. It equals a dict with the same entries."""
 
-    __slots__ = ("_found", "_hash")
+    __slots__ = ("_entries", "_hash")
 
-    def __init__(self, found: Mapping[object, object]) -> None:
-        self._found = dict(found)
-        self._hash = hash(frozenset(self._found.items()))
+    def __init__(self, entries: Mapping[object, object]) -> None:
+        self._entries = dict(entries)
+        self._hash = hash(frozenset(self._entries.items()))
 
     def __getitem__(self, key: object) -> object:
-        return self._found[key]
+        return self._entries[key]
 
     def __iter__(self) -> Iterator[object]:
-        return iter(self._found)
+        return iter(self._entries)
 
     def __len__(self) -> int:
-        return len(self._found)
+        return len(self._entries)
 
     def __eq__(self, other: object) -> bool:
-        return self._found == (other._found if isinstance(other, Map) else other)
+        return self._entries == (other._entries if isinstance(other, Map) else other)
 
     def __hash__(self) -> int:
         return self._hash
@@ -76,8 +76,8 @@ class Map(Mapping[object, object]):
         return f"{{{', '.join(sorted(f'{key!r}: {value!r}' for key, value in self.items()))}}}"
 
 
-class Items(tuple[object, ...]):
-    """A list as a user's model gets it: a tuple that also equals the list that was recorded."""
+class FrozenList(tuple[object, ...]):
+    """A list as a custom model receives it: a tuple that also equals the list that was recorded."""
 
     __slots__ = ()
 
@@ -90,8 +90,8 @@ class Items(tuple[object, ...]):
     __hash__ = tuple.__hash__
 
 
-class Entries(dict[object, object]):
-    """A map as a user's model gets it: a dict that is hashable and cannot be changed."""
+class FrozenDict(dict[object, object]):
+    """A map as a custom model receives it: an immutable, hashable dict."""
 
     __slots__ = ()
 
@@ -99,19 +99,18 @@ class Entries(dict[object, object]):
         return hash(frozenset(self.items()))
 
     def __reduce__(self) -> tuple[type, tuple[dict[object, object]]]:
-        return Entries, (dict(self),)
+        return FrozenDict, (dict(self),)
 
-    def _fixed(self, *_: object, **__: object) -> NoReturn:
+    def _raise_immutable(self, *_: object, **__: object) -> NoReturn:
         raise TypeError("values of a history cannot be changed; change a copy, such as dict(value)")
 
-    __setitem__ = __delitem__ = __ior__ = update = pop = popitem = clear = setdefault = _fixed
+    __setitem__ = __delitem__ = __ior__ = update = pop = popitem = clear = setdefault = _raise_immutable
 
 
 TRUE, FALSE = Boolean(True), Boolean(False)
-TUPLES = {tuple}
-PLAIN = frozenset(
-    {int, str, NoneType, Boolean, Unseen, msgspec.UnsetType}
-)  # types whose values equal no other value that a history has
+ONLY_TUPLES = {tuple}
+PLAIN = frozenset({int, str, NoneType, Boolean, Unseen, msgspec.UnsetType})
+"""Types whose values equal no value of another type in a history, so that they need no `exact_key`."""
 
 
 class NotAValueError(TypeError):
@@ -123,10 +122,10 @@ def freeze(value: object) -> object:
 
     Raises NotAValueError for a value that has no hash or does not equal itself (NaN).
     """
-    kind = type(value)
-    if kind is int or kind is str or value is None:
+    cls = type(value)
+    if cls is int or cls is str or value is None:
         return value
-    if kind is bool:
+    if cls is bool:
         return TRUE if value else FALSE
     if isinstance(value, list | tuple):
         return tuple([freeze(item) for item in value])
@@ -134,7 +133,8 @@ def freeze(value: object) -> object:
         return frozenset([freeze(item) for item in value])
     if isinstance(value, dict):
         return Map({freeze(key): freeze(item) for key, item in value.items()})
-    if kind.__module__ == "numpy" and hasattr(value, "tolist"):  # neither bool nor list
+    # numpy's booleans and arrays are not instances of bool and list
+    if cls.__module__ == "numpy" and hasattr(value, "tolist"):
         return freeze(value.tolist())
     if isinstance(value, Iterator | ValuesView | Awaitable):
         raise NotAValueError("equals nothing else; use a list, or wait for the result")
@@ -148,23 +148,23 @@ def freeze(value: object) -> object:
 
 
 def thaw(value: object) -> object:
-    """Return the value as it was recorded, but hashable: see `Items` and `Entries`."""
-    kind = type(value)
-    if kind is Boolean:
+    """Undo `freeze`, but keep the value hashable: see `FrozenList` and `FrozenDict`."""
+    cls = type(value)
+    if cls is Boolean:
         return bool(value)
-    if kind is tuple:
-        return Items([thaw(item) for item in value])  # type: ignore[attr-defined]
-    if kind is frozenset:
+    if cls is tuple:
+        return FrozenList([thaw(item) for item in value])  # type: ignore[attr-defined]
+    if cls is frozenset:
         items: Collection[object] = value  # type: ignore[assignment]
-        found = [thaw(item) for item in items]
-        return frozenset(found) if any(one is not item for one, item in zip(found, items, strict=True)) else value
+        thawed = [thaw(item) for item in items]
+        return frozenset(thawed) if any(new is not item for new, item in zip(thawed, items, strict=True)) else value
     if isinstance(value, Map):
-        return Entries({thaw(key): thaw(item) for key, item in value.items()})
+        return FrozenDict({thaw(key): thaw(item) for key, item in value.items()})
     return value
 
 
-def plain(value: object) -> object:
-    """Return the value as JSON can hold it: sets as lists, and what is not of JSON's types as text."""
+def to_json_value(value: object) -> object:
+    """Convert a value for JSON: sets become lists, and values of other non-JSON types become strings."""
     if value is None or isinstance(value, int):
         return value
     if isinstance(value, float):
@@ -174,11 +174,11 @@ def plain(value: object) -> object:
     if isinstance(value, Boolean):
         return value.value
     if isinstance(value, list | tuple):
-        return [plain(item) for item in value]
+        return [to_json_value(item) for item in value]
     if isinstance(value, set | frozenset):
-        return sorted(map(plain, value), key=repr)
+        return sorted(map(to_json_value, value), key=repr)
     if isinstance(value, Mapping):
-        return {str(name): plain(item) for name, item in value.items()}
+        return {str(name): to_json_value(item) for name, item in value.items()}
     return repr(value)
 
 
@@ -187,20 +187,20 @@ def exact_key(value: object) -> object:
 
     It looks into tuples, sets, maps, and the fields of dataclasses, structs and attrs classes.
     """
-    kind = type(value)
-    if kind in PLAIN:
+    cls = type(value)
+    if cls in PLAIN:
         return value
     if isinstance(value, tuple):
-        parts = tuple(value) if _are_plain(value) else tuple([exact_key(item) for item in value])
-        return parts if kind in (tuple, Items) else (kind, parts)
-    if kind is frozenset:
-        return value if _are_plain(value) else frozenset([exact_key(item) for item in value])  # type: ignore[arg-type, attr-defined]
-    return (kind, _name(kind, value))
+        parts = tuple(value) if _is_all_plain(value) else tuple([exact_key(item) for item in value])
+        return parts if cls in (tuple, FrozenList) else (cls, parts)
+    if cls is frozenset:
+        return value if _is_all_plain(value) else frozenset([exact_key(item) for item in value])  # type: ignore[arg-type, attr-defined]
+    return (cls, _contents_key(cls, value))
 
 
-def _name(kind: type, value: object) -> object:
-    """Return what distinguishes the values of one class."""
-    if kind in (float, complex, Decimal):
+def _contents_key(cls: type, value: object) -> object:
+    """Return a key that distinguishes the values of one class."""
+    if cls in (float, complex, Decimal):
         return repr(value)  # 0.0 equals -0.0
     if isinstance(value, set | frozenset):
         return frozenset([exact_key(item) for item in value])
@@ -208,23 +208,23 @@ def _name(kind: type, value: object) -> object:
         return frozenset([(exact_key(name), exact_key(item)) for name, item in value.items()])
     if isinstance(value, list):
         return tuple([exact_key(item) for item in value])
-    names = _fields(kind)
+    names = _compared_fields(cls)
     return tuple([exact_key(getattr(value, name)) for name in names]) if names else value
 
 
 @lru_cache(maxsize=1024)
-def _fields(kind: type) -> tuple[str, ...]:
+def _compared_fields(cls: type) -> tuple[str, ...]:
     """Return the fields by which objects of a class are compared, if the class declares them."""
-    if is_dataclass(kind):
-        return tuple(one.name for one in fields(kind) if one.compare)
-    if issubclass(kind, msgspec.Struct):
-        return kind.__struct_fields__
-    return tuple(one.name for one in getattr(kind, "__attrs_attrs__", ()) if one.eq)
+    if is_dataclass(cls):
+        return tuple(field.name for field in fields(cls) if field.compare)
+    if issubclass(cls, msgspec.Struct):
+        return cls.__struct_fields__
+    return tuple(field.name for field in getattr(cls, "__attrs_attrs__", ()) if field.eq)
 
 
-def _are_plain(items: Collection[object]) -> bool:
+def _is_all_plain(items: Collection[object]) -> bool:
     """Return whether all items are plain, or tuples of plain items, which can be compared as they are."""
-    kinds = set(map(type, items))
-    if kinds == TUPLES:
-        kinds = set(map(type, chain.from_iterable(items)))  # type: ignore[arg-type]
-    return kinds <= PLAIN
+    types = set(map(type, items))
+    if types == ONLY_TUPLES:
+        types = set(map(type, chain.from_iterable(items)))  # type: ignore[arg-type]
+    return types <= PLAIN

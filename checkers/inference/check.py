@@ -14,15 +14,15 @@ from splitbrain.checkers.api import check, check_versions
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.formats.reader import OF_JEPSEN
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.display import UPDATES, shown
+from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.event_order import Disorder, TimeOrder
 from splitbrain.checkers.inference.initial_value import InitialValue
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.initial_values import MAY_BE_UNKNOWN, beginnings
-from splitbrain.checkers.models.multi_register import steps
-from splitbrain.checkers.models.normalize_replies import refusals_in, translated
+from splitbrain.checkers.models.initial_values import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
+from splitbrain.checkers.models.multi_register import parse_micro_ops
+from splitbrain.checkers.models.normalize_replies import normalize_history, refusal_detector
 from splitbrain.checkers.models.type_mismatch import ReplySurvey
 from splitbrain.checkers.result import Result, Verdict, Violation
 
@@ -87,7 +87,7 @@ class ModelCheck(Struct, frozen=True):
         if verdict is Verdict.VALID and reading.disorder is Disorder.OVERLAP:  # which only allows more
             return judged
         times = reading.by_time()
-        other = self._with_ties(times.relaxed(), times, name)
+        other = self._with_ties(times.relaxed_history(), times, name)
         if other.result.verdict in (verdict, Verdict.UNKNOWN):
             return judged if other.result.verdict is verdict else other
         raise ModelError(
@@ -102,11 +102,11 @@ class ModelCheck(Struct, frozen=True):
             if times is None or times.is_exact or relaxed.result.verdict is not Verdict.VALID:
                 return relaxed
             witnesses = (part.witness or () for part in relaxed.result.keys or (relaxed.result,))
-            strict = self._of(times.strict(witnesses), name)
+            strict = self._of(times.strict_history(witnesses), name)
             anomaly = strict.result.anomaly
             if strict.result.verdict is not Verdict.INVALID or (anomaly and not anomaly.rule.endswith("-realtime")):
                 return replace(strict, result=_with_real_time_of(relaxed.result, strict.result))
-            history = times.relaxed()
+            history = times.relaxed_history()
         raise ModelError(
             f"{history.source}: several processes end and start operations at the same time, and no linearization was "
             "found that keeps the order of each; record finer times, or log events as they happen and use --order file"
@@ -117,7 +117,7 @@ class ModelCheck(Struct, frozen=True):
             return self._from(history, name, self.initial.of(name, self.reading))
         model, found = models.get(name), list[Judged]()
         given = {} if self.initial.is_unknown else self.initial.by_key(self.reading)
-        whole = translated(history, model)
+        whole = normalize_history(history, model)
         parts, survey = (
             [part for part in whole.by_key() if has_completed_operation(part, model)],
             ReplySurvey(whole, model),
@@ -141,7 +141,7 @@ class ModelCheck(Struct, frozen=True):
         """Return the result for the initial value that explains most of the history of one key."""
         refuted: list[tuple[int, Judged]] = []
         undecided = None
-        for initial in beginnings(history):
+        for initial in candidate_initial_values(history):
             judged = self._from(history, name, initial, survey)
             if judged.result.verdict is Verdict.VALID:
                 return judged
@@ -173,27 +173,27 @@ class ModelCheck(Struct, frozen=True):
 
     def _about_argument(self, read: Operation, name: str) -> str:
         """Return a question if a read was asked for something, which the guessed model has ignored."""
-        if self.model != AUTO or name not in MAY_BE_UNKNOWN or read.f not in ("read", "get"):
+        if self.model != AUTO or name not in MODELS_WITH_UNKNOWN_INITIAL or read.f not in ("read", "get"):
             return ""
         if read.key is not None or read.value is None or read.echoed or read.value in (0, "", ()):
             return ""
-        problem = f"{read.f} has the argument {shown(read.value)}, which model {name} ignores"
+        problem = f"{read.f} has the argument {format_value(read.value)}, which model {name} ignores"
         return f"{self.reading.history.where(read)}: {problem}; record a key as `key`, or confirm with --model {name}"
 
     def _about_reply(self, window: Iterable[Operation], name: str) -> str:
         """Return a question if an update seems to have been refused, which the guessed model has not understood."""
         history = self.reading.history
-        one = next(filter(refusals_in(history), window), None) if self.model == AUTO else None
+        one = next(filter(refusal_detector(history), window), None) if self.model == AUTO else None
         if one is None:
             return ""
-        problem = f"{one.f} returned {shown(one.result)}, and invalid if that means success"
+        problem = f"{one.f} returned {format_value(one.result)}, and invalid if that means success"
         return f"{history.where(one)}: {problem}; record it as fail or info, or confirm with --model {name}"
 
     def _hints(self, violation: Violation, name: str) -> Iterator[str]:
         """Yield the options that may change an invalid verdict."""
         if self.reading.form in OF_JEPSEN and any(_reads_nil(one, name) for one in violation.window):
             yield NIL_READ
-        if name in MAY_BE_UNKNOWN and self.initial.is_default and _comes_first(violation):
+        if name in MODELS_WITH_UNKNOWN_INITIAL and self.initial.is_default and _comes_first(violation):
             yield OLDER_DATA
 
     def _in_any_order(self, as_queue: Judged) -> Judged:
@@ -227,7 +227,7 @@ def _with_real_time_of(relaxed: Result, strict: Result) -> Result:
 
 def _reads_nil(one: Operation, name: str) -> bool:
     if one.status == "ok" and one.f == "txn" and name == "multi-register":
-        return any(not step.writes and step.value is None for step in steps(one))
+        return any(not step.writes and step.value is None for step in parse_micro_ops(one))
     return one.status == "ok" and one.f == "read" and one.result is None
 
 

@@ -9,11 +9,11 @@ from splitbrain.checkers import formats
 from splitbrain.checkers.formats.edn import read_all
 from splitbrain.checkers.formats.edn_atoms import EdnError, Float, Word
 from splitbrain.checkers.formats.reader import OF_JEPSEN
-from splitbrain.checkers.history.columnar.value_table import depth
-from splitbrain.checkers.history.file_limits import FileLimits, make_room, too_deep
+from splitbrain.checkers.history.columnar.value_table import nesting_depth
+from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.initial_values import MAY_BE_UNKNOWN
-from splitbrain.checkers.models.multi_register import registers
+from splitbrain.checkers.models.initial_values import MODELS_WITH_UNKNOWN_INITIAL
+from splitbrain.checkers.models.multi_register import register_names
 
 TAKES_A_MAP = ("multi-register", "bank")
 UNKNOWN = "unknown"
@@ -37,7 +37,7 @@ class InitialValue(msgspec.Struct, frozen=True):
 
     def differs_by_key(self, model: str, reading: formats.Reading) -> bool:
         """Return whether each key has an initial value of its own. Raises ModelError if the model cannot have that."""
-        if self.is_unknown and model not in MAY_BE_UNKNOWN:
+        if self.is_unknown and model not in MODELS_WITH_UNKNOWN_INITIAL:
             raise ModelError(f"--init {UNKNOWN} is for single registers and kv; give {model} its initial value")
         is_by_key = isinstance(self.value, dict) and model not in TAKES_A_MAP
         if is_by_key and (model == "kv-unsplit" or not self.by_key(reading).keys() & reading.history.columns.keys):
@@ -50,7 +50,7 @@ class InitialValue(msgspec.Struct, frozen=True):
     def of(self, model: str, reading: formats.Reading) -> object:
         """Return the initial value of all keys, in terms of that model and history."""
         if isinstance(self.value, dict) and model == "multi-register":
-            return [*self._by_name(reading, registers(reading.history)).items()]
+            return [*self._by_name(reading, register_names(reading.history)).items()]
         return _as_edn(self.value) if reading.form in OF_JEPSEN else _as_json(self.value)
 
     def _by_name(self, reading: formats.Reading, named: Collection[object]) -> dict[object, object]:
@@ -63,15 +63,15 @@ def read_initial_value(text: str, limits: FileLimits) -> InitialValue:
     """Return the value in this text. Raises ModelError if it is neither JSON nor EDN, or nested too deeply."""
     if text == UNKNOWN:
         return InitialValue(text, None)
-    make_room(limits, text.count("[") + text.count("{"))
+    raise_recursion_limit(limits, text.count("[") + text.count("{"))
     try:
         value = msgspec.json.decode(text)
     except RecursionError:
-        raise ModelError(f"--init: {too_deep(limits)}") from None
+        raise ModelError(f"--init: {too_deep_message(limits)}") from None
     except msgspec.DecodeError as error:
         value = _parse_edn(text, f"--init {text}: {error}; expected a JSON value, or EDN such as {{:x 0}}")
-    if depth(value, limits.nesting) > limits.nesting:
-        raise ModelError(f"--init: {too_deep(limits)}")
+    if nesting_depth(value, limits.nesting) > limits.nesting:
+        raise ModelError(f"--init: {too_deep_message(limits)}")
     return InitialValue(text, value)
 
 

@@ -16,7 +16,7 @@ import numba
 import numpy as np
 from numba.core import event
 
-from splitbrain.checkers.budget import paced, pause_clock, resume_clock
+from splitbrain.checkers.budget import interruptible, pause_clock, resume_clock
 from splitbrain.checkers.jit.backend import Backend, Integers, Kernel
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ event.register("numba:compiler_lock", _CompilerListener())  # type: ignore[no-un
 
 @numba.njit(inline="always")
 def _iterate_without_clock(items: Integers) -> Integers:
-    """Replace `budget.paced` in compiled code, where a pass ends too soon to need the clock."""
+    """Replace `budget.interruptible` in compiled code, where a pass ends too soon to need the clock."""
     return items
 
 
@@ -55,7 +55,7 @@ def compile_modules(modules: tuple[ModuleType, ...], jit: Callable[[str], Jit]) 
     """
     module_names = {module.__name__ for module in modules}
     namespace = {name: value for module in modules for name, value in vars(module).items()}
-    namespace[paced.__name__] = _iterate_without_clock
+    namespace[interruptible.__name__] = _iterate_without_clock
     # numba recompiles a function when its own file changes, but each function here may inline any of the modules.
     newest = max((str(module.__file__) for module in modules), key=os.path.getmtime)
     for name, function in list(namespace.items()):
@@ -84,7 +84,9 @@ def _compile_module(module: str, **options: bool) -> Functions:
 
 def _list_with_dependencies(module: ModuleType) -> tuple[ModuleType, ...]:
     """Return the kernel modules from which this one imports functions, directly or not, and then itself."""
-    functions = [value for value in vars(module).values() if isinstance(value, FunctionType) and value is not paced]
+    functions = [
+        value for value in vars(module).values() if isinstance(value, FunctionType) and value is not interruptible
+    ]
     names = sorted({function.__module__ for function in functions} - {module.__name__})
     direct = [sys.modules[name] for name in names if name.startswith("splitbrain.")]
     return (*(dependency for other in direct for dependency in _list_with_dependencies(other)), module)

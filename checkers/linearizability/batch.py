@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from splitbrain.checkers.budget import SpentError, paced
+from splitbrain.checkers.budget import BudgetExceededError, interruptible
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.linearizability.decision import Decision
@@ -64,10 +64,10 @@ def verify_batch(decisions: KeyDecisions, model: Model) -> ValidKeys | None:
     if batch is None:
         return None
     (keys, decision), split = batch, decisions.split
-    with suppress(SpentError):  # a later key that is not linearizable can still be confirmed
+    with suppress(BudgetExceededError):  # a later key that is not linearizable can still be confirmed
         indexes, all_relevant = split.places(0, keys), find_relevant_indexes(split.whole, model)
         if len(all_relevant) < len(split.whole):
-            indexes = [*filter(set(all_relevant).__contains__, paced(indexes))]
+            indexes = [*filter(set(all_relevant).__contains__, interruptible(indexes))]
         if is_valid_columnar_witness(decision, split.whole, indexes, model, by_key=True):
             return ValidKeys(split, keys, decision, indexes)
     return None

@@ -11,10 +11,10 @@ from functools import partial
 
 import msgspec
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError, paced, paced_by
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible, interruptible_by
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.columns import LazyOperations, cached
-from splitbrain.checkers.history.display import listed
+from splitbrain.checkers.history.columnar.columns import LazyOperations, materialize_if_short
+from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.batch import verify_batch
@@ -29,7 +29,7 @@ from splitbrain.checkers.linearizability.dispatch import (
 )
 from splitbrain.checkers.linearizability.witness import REPLAY_OUT_OF_BUDGET, is_valid_columnar_witness, replay
 from splitbrain.checkers.models import Model, ModelError
-from splitbrain.checkers.models.validation import BuiltInStep, is_ours
+from splitbrain.checkers.models.validation import BuiltInStep, is_built_in
 from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason
 
 COLUMNAR_REPLAY_MIN_OPERATIONS = 5_000
@@ -52,7 +52,7 @@ def check_keys(history: History, model: Model, engine: str, all_keys: bool, mete
                 break
             if result.verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
                 break
-    except SpentError as error:
+    except BudgetExceededError as error:
         if not any(key_result.verdict is Verdict.INVALID for key_result in results):
             return build_timeout_result(error, len(history))
     keys = len(history.columns.keys) if model.splits_keys else 1
@@ -67,7 +67,7 @@ def _verify_each_key(
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
         meter.may_compile &= not may_time_out  # neither a better window nor more keys are worth losing the verdict
-        with paced_by(meter.with_grace() if may_time_out else meter):
+        with interruptible_by(meter.with_grace() if may_time_out else meter):
             result = _verify_decision(part, decision, model, engine, meter, meter.steps - steps_before, span)
         yield result
         steps_before = meter.steps
@@ -79,7 +79,7 @@ def has_completed_operation(history: History, model: Model) -> bool:
     return any(model.is_relevant(history.operations[index]) for index in returned)
 
 
-def build_timeout_result(error: SpentError, operations: int) -> Result:
+def build_timeout_result(error: BudgetExceededError, operations: int) -> Result:
     """Return the unknown result of a check whose time ran out during a pass over the history."""
     return Result(
         verdict=Verdict.UNKNOWN, reason=f"{error} in a pass over the history", engine="none", operations=operations
@@ -116,7 +116,7 @@ def _verify_decision(
         second_opinion = decide(history, model, SEARCH.name, meter)
         return _verify_decision(history, second_opinion, model, SEARCH.name, meter, steps, span)
     is_limited = meter.budget != Budget()
-    if not is_limited and not is_ours(model.step):
+    if not is_limited and not is_built_in(model.step):
         raise ModelError(
             f"model {model.name} accepts what it rejected when the {decision.engine} asked; {IMPURE_STEP_HINT}"
         )
@@ -148,10 +148,10 @@ def _find_minimal_violation(
 
     if meter.seconds_left == 0:
         return None
-    with suppress(SpentError), paced_by(meter):
-        whole = History(cached(history.operations), history.source, history.columns)
+    with suppress(BudgetExceededError), interruptible_by(meter):
+        whole = History(materialize_if_short(history.operations), history.source, history.columns)
         part = whole if len(indexes) == len(whole) else whole.part(indexes)
-        core = [bisect_left(indexes, index) for index in paced(decision.core)]
+        core = [bisect_left(indexes, index) for index in interruptible(decision.core)]
         blocked = bisect_left(indexes, decision.blocked) if decision.blocked >= 0 else -1
         return find_counterexample(
             part, key, model, msgspec.structs.replace(decision, core=core, blocked=blocked), meter, span
@@ -183,5 +183,5 @@ def _describe_progress(decision: Decision, meter: Meter) -> str:
     """Return how far a search got before the budget ran out, and which states were possible there."""
     possible = ""
     if decision.states:
-        possible = f"; states possible there: {listed(decision.states)}"
+        possible = f"; states possible there: {format_values(decision.states)}"
     return f"{meter.exhausted or 'the budget is spent'} after {decision.progress}{possible}"

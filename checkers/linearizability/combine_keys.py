@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.display import one_line, shown_key
+from splitbrain.checkers.history.display import format_key, one_line
 from splitbrain.checkers.linearizability.batch import ValidKeys
 from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
 
@@ -27,7 +27,7 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
     elif worst[0].violation is not None:
         reason = format_invalid_reason(worst[0].violation, f" {len({result.key for result in worst})} of {checked}.")
     else:
-        reason = f"key {one_line(shown_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
+        reason = f"key {one_line(format_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
     whole = Result(
         verdict=verdict,
         reason=reason,
@@ -39,4 +39,4 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
         keys=tuple(results),
         question=next((result.question for result in worst if result.question), ""),
     )
-    return whole._after_keys(first) if first else whole
+    return whole._prepend_keys_lazily(first) if first else whole

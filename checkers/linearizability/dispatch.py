@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Meter, SpentError, paced
+from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.arrays import chosen
-from splitbrain.checkers.history.columnar.columns import cached
+from splitbrain.checkers.history.columnar.arrays import select_indexes
+from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
@@ -30,7 +30,7 @@ from splitbrain.checkers.linearizability.register import zones as unique_registe
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues import QUEUES
-from splitbrain.checkers.models.validation import is_ours
+from splitbrain.checkers.models.validation import is_built_in
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
@@ -92,8 +92,8 @@ def _run_likely_order(problem: Problem) -> Decision | None:
         order = model.likely_order(operations) if meter.read_clock() else None
         if order is None or witness.replay(order, operations, model, meter.part()) is not None:
             return None
-        index_of = {op.call_rank: index for index, op in enumerate(paced(operations))}
-        indexes = [index_of[op.call_rank] for op in paced(order)]
+        index_of = {op.call_rank: index for index, op in enumerate(interruptible(operations))}
+        indexes = [index_of[op.call_rank] for op in interruptible(order)]
         return Decision(Answer.LINEARIZABLE, "results", order=indexes, replayed=True)
 
     decision = _decide_on_relevant(problem, replay_likely_order)
@@ -103,7 +103,7 @@ def _run_likely_order(problem: Problem) -> Decision | None:
 
 def _run_greedy(problem: Problem) -> Decision | None:
     history, model, meter, *_ = problem
-    with suppress(SpentError):
+    with suppress(BudgetExceededError):
         if order := GreedyLinearizer(
             model, meter.part(steps=meter.at_most(GREEDY_STEPS_PER_OPERATION * len(history)))
         ).linearize(history):
@@ -327,7 +327,7 @@ def _decide_on_relevant(problem: Problem, decide: Callable[[Sequence[Operation]]
     """Call `decide` on the operations that can affect the verdict, and map its indexes back to the whole history."""
     history, backend = problem.history, problem.backend
     indexes = find_relevant_indexes(history, problem.model)
-    decision = decide(cached(history.at(indexes)))
+    decision = decide(materialize_if_short(history.at(indexes)))
     if decision is None or len(indexes) == len(history):
         return decision
     return replace(
@@ -346,10 +346,13 @@ def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
     operation.
     """
     columns, operations, all_indexes = history.columns, history.operations, range(len(history))
-    recorded, is_built_in = operations if isinstance(operations, RecordedOperations) else None, is_ours(model.observes)
-    if recorded is not None and is_built_in:
+    recorded, is_built_in_model = (
+        operations if isinstance(operations, RecordedOperations) else None,
+        is_built_in(model.observes),
+    )
+    if recorded is not None and is_built_in_model:
         examples, example_of = recorded.shapes
-    elif columns.counted or (recorded is None and not is_built_in):
+    elif columns.has_kinds or (recorded is None and not is_built_in_model):
         examples, example_of = columns.kinds, columns.kind
     else:
         # These outcomes always matter to a built-in data type, which saves most calls.
@@ -358,5 +361,5 @@ def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
             "q", [n for n, op in enumerate(operations) if op.status in relevant_statuses or model.is_relevant(op)]
         )
         return indexes if len(indexes) < len(all_indexes) else all_indexes
-    indexes_kept = chosen([*map(model.is_relevant, examples)], example_of)
+    indexes_kept = select_indexes([*map(model.is_relevant, examples)], example_of)
     return indexes_kept if len(indexes_kept) < len(all_indexes) else all_indexes

@@ -9,7 +9,7 @@ from bisect import insort
 from collections.abc import Sequence
 from operator import attrgetter
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, State
 
@@ -32,7 +32,7 @@ class GreedyLinearizer:
         self._linearized: dict[int, Operation] = {}
 
     def linearize(self, history: History) -> Sequence[Operation] | None:
-        """Return a linearization, or None, which proves nothing. Raises SpentError."""
+        """Return a linearization, or None, which proves nothing. Raises BudgetExceededError."""
         for code in history.columns.events:
             op = history.operations[max(code, ~code)]
             if not self._model.is_relevant(op):
@@ -84,5 +84,5 @@ class GreedyLinearizer:
 
     def _step(self, state: State, op: Operation) -> State | Illegal:
         if not self._meter.spend():
-            raise SpentError
+            raise BudgetExceededError
         return self._model.step(state, op)

@@ -19,7 +19,7 @@ from splitbrain.checkers.linearizability.counterexample.find import is_confirmed
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.models import Illegal, Model, State, get
-from splitbrain.checkers.models.validation import guarded
+from splitbrain.checkers.models.validation import wrap_model
 from splitbrain.checkers.result import Result
 
 Effect = Literal["must", "may", "cannot", "undecided"]
@@ -29,7 +29,7 @@ END = NEVER - 1
 
 def unfinished(result: Result, model: Model | str, meter: Meter | None = None) -> Iterator[tuple[Operation, Effect]]:
     """Yield each indeterminate operation of a valid result, and whether it took effect, by key and in call order."""
-    model, meter = guarded(get(model) if isinstance(model, str) else model), meter or Meter(Budget())
+    model, meter = wrap_model(get(model) if isinstance(model, str) else model), meter or Meter(Budget())
     for part in result.keys or (result,):
         yield from _classify_key(part, model, meter)
 

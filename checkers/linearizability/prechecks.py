@@ -11,7 +11,7 @@ The work is bounded, so that it is small compared with a hard search. Long histo
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 
-from splitbrain.checkers.budget import Meter, paced
+from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.operation import Operation
@@ -36,11 +36,11 @@ def reject_by_rules(history: History, model: Model) -> Decision | None:
     if model.find_anomaly is None:
         return None
     operations = list(history)
-    anomaly = model.find_anomaly([op for op in paced(operations) if model.is_relevant(op)])
+    anomaly = model.find_anomaly([op for op in interruptible(operations) if model.is_relevant(op)])
     if anomaly is None:
         return None
     calls = [op.call_rank for op in operations]
-    core = [bisect_left(calls, op.call_rank) for op in paced(anomaly.core)]
+    core = [bisect_left(calls, op.call_rank) for op in interruptible(anomaly.core)]
     blocked = history.place_of(anomaly.blocked)
     return Decision(
         Answer.NOT_LINEARIZABLE,
@@ -82,7 +82,7 @@ def _list_projections(history: History, model: Model) -> Iterator[tuple[History,
     projections = model.projections
     assert projections is not None, "the model has projections"
     relevant = [op for op in history if model.is_relevant(op)]
-    names = dict.fromkeys(name for op in paced(relevant) for name in projections.names(op))
+    names = dict.fromkeys(name for op in interruptible(relevant) for name in projections.names(op))
     if len(names) * len(relevant) > MAX_TOTAL_OPERATIONS:
         return
     for name in names:
@@ -126,10 +126,10 @@ def find_unsatisfiable(columns: Columns, model: Model) -> int:
     This is sound, because the reachable states are computed as if every operation could happen at any time and any
     number of times.
     """
-    unmet = {number: kind for number, kind in enumerate(paced(columns.kinds)) if model.is_relevant(kind)}
+    unmet = {number: kind for number, kind in enumerate(interruptible(columns.kinds)) if model.is_relevant(kind)}
     if model.satisfiable is not None:
         is_satisfiable = model.satisfiable([*unmet.values()])
-        unmet = {number: kind for number, kind in paced(unmet.items()) if not is_satisfiable(kind)}
+        unmet = {number: kind for number, kind in interruptible(unmet.items()) if not is_satisfiable(kind)}
     else:
         unmet = _find_never_legal(unmet, model)
     return next((~code for code in columns.events if code < 0 and columns.kind[~code] in unmet), -1) if unmet else -1
@@ -140,7 +140,7 @@ def _find_never_legal(kinds: dict[int, Operation], model: Model) -> dict[int, Op
     reached, waiting, unmet = {exact_key(model.initial)}, [model.initial], dict(kinds)
     while waiting and unmet:
         state = waiting.pop()
-        for number, kind in paced(kinds.items()):
+        for number, kind in interruptible(kinds.items()):
             after = model.step(state, kind)
             if not isinstance(after, Illegal):
                 unmet.pop(number, None)

@@ -6,7 +6,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
-from splitbrain.checkers.models.in_place_steps import in_place
+from splitbrain.checkers.models.in_place_steps import make_in_place_step
 from splitbrain.checkers.models.queues import QUEUES
 
 NAME = "walk"
@@ -15,7 +15,7 @@ NAME = "walk"
 def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     """Return the decision if completion order is legal or the only order; None if another may be legal. O(n)."""
     operations, observes = history.operations, model.observes
-    state, step = in_place(model)
+    state, step = make_in_place_step(model)
     order: list[int] = []
     for code in history.columns.events:
         if code >= 0 or not observes(operation := operations[~code]):

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from splitbrain.checkers.budget import Meter, SpentError, paced, size_of
+from splitbrain.checkers.budget import BudgetExceededError, Meter, estimate_size, interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
@@ -47,7 +47,7 @@ def search(operations: Sequence[Operation], model: Model, meter: Meter) -> Decis
     bytes_before = meter.bytes
     try:
         return _search_depth_first(operations, model, meter)
-    except SpentError:
+    except BudgetExceededError:
         return Decision(Answer.OUT_OF_BUDGET, NAME, progress=f"{meter.steps} steps")
     finally:
         meter.bytes = bytes_before
@@ -74,7 +74,9 @@ def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Me
 
     completed, last = _find_completed(operations)
     states_before_last: dict[State, None] = {}
-    root = Configuration(0, model.initial, tuple(node for node, degree in paced(graph.in_degree()) if degree == 0))
+    root = Configuration(
+        0, model.initial, tuple(node for node, degree in interruptible(graph.in_degree()) if degree == 0)
+    )
     stack = [(root, successors(root))]
     while stack:
         config, untried = stack[-1]
@@ -102,7 +104,7 @@ def build_precedence_graph(operations: Sequence[Operation], meter: Meter) -> "nx
 
     _charge(meter, size=BYTES_PER_NODE * len(operations))
     graph: nx.DiGraph[int] = nx.DiGraph()
-    graph.add_nodes_from(paced(range(len(operations))))
+    graph.add_nodes_from(interruptible(range(len(operations))))
     latest: list[tuple[int, int]] = []  # (return rank, index) of the direct predecessors of the next call
     pending: list[tuple[int, int, int]] = []  # a heap of (return rank, call rank, index)
     for index in sorted(range(len(operations)), key=lambda index: operations[index].call_rank):
@@ -132,7 +134,7 @@ def _enabled_after(graph: "nx.DiGraph[int]", enabled: tuple[int, ...], index: in
 def _find_completed(operations: Sequence[Operation]) -> tuple[int, int]:
     """Return a bit set of the operations that returned, and the index of the last to return."""
     bits = "".join("1" if op.returned else "0" for op in reversed(operations))  # summing bits would be quadratic
-    returns = ((op.return_rank, index) for index, op in enumerate(paced(operations)) if op.returned)
+    returns = ((op.return_rank, index) for index, op in enumerate(interruptible(operations)) if op.returned)
     return int(bits or "0", 2), max(returns, default=(0, 0))[1]
 
 
@@ -142,8 +144,8 @@ class _Reductions:
     def __init__(self, operations: Sequence[Operation], model: Model) -> None:
         self._operations, self._model = operations, model
         self._normalize = model.normalizer(operations) if model.normalizer is not None else None
-        self._is_read = [model.is_read_only(op) for op in paced(operations)]
-        self._commutes = [model.commutes is not None and model.commutes(op) for op in paced(operations)]
+        self._is_read = [model.is_read_only(op) for op in interruptible(operations)]
+        self._commutes = [model.commutes is not None and model.commutes(op) for op in interruptible(operations)]
         self._not_commuting = sorted(
             (op.call_rank, index) for index, op in enumerate(operations) if not self._commutes[index]
         )
@@ -189,7 +191,7 @@ class _Cache:
         key = linearized, exact_key(state)
         if key in self._visited:
             return False
-        _charge(self._meter, size=self._entry_size + size_of(state))
+        _charge(self._meter, size=self._entry_size + estimate_size(state))
         self._visited.add(key)
         return True
 
@@ -202,4 +204,4 @@ def _frame_size(config: Configuration) -> int:
 def _charge(meter: Meter, steps: int = 0, size: int = 0) -> None:
     """Count steps and bytes against the budget, and raise SpentError if it is exceeded."""
     if not meter.spend(steps, size):
-        raise SpentError(meter.exhausted)
+        raise BudgetExceededError(meter.exhausted)

@@ -3,17 +3,17 @@
 from array import array
 from collections.abc import Sequence
 
-from splitbrain.checkers.budget import Budget, Meter, paced
+from splitbrain.checkers.budget import Budget, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.arrays import gathered
-from splitbrain.checkers.history.columnar.columns import taken
-from splitbrain.checkers.history.columnar.operations import outlined
+from splitbrain.checkers.history.columnar.arrays import gather
+from splitbrain.checkers.history.columnar.columns import select_operations
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness_kernel import is_legal_queue_order, respects_real_time
 from splitbrain.checkers.models import ILLEGAL, Model
-from splitbrain.checkers.models.in_place_steps import in_place
+from splitbrain.checkers.models.in_place_steps import make_in_place_step
 
 BUILT_IN_STEPS_PER_CHARGE = 32
 REPLAY_OUT_OF_BUDGET = "the budget ran out before it was replayed"
@@ -27,10 +27,10 @@ def replay(
     Returns REPLAY_OUT_OF_BUDGET if the budget runs out.
     """
     meter = meter or Meter(Budget())
-    state, step = in_place(model)
+    state, step = make_in_place_step(model)
     stride, latest_call = BUILT_IN_STEPS_PER_CHARGE if model.datatype else 1, -1
     linearized = set[int]()
-    for number, operation in enumerate(paced(witness)):
+    for number, operation in enumerate(interruptible(witness)):
         call = operation.call_rank
         if operation.return_rank < latest_call:
             return f"{operation} comes after an operation that was called after it had returned"
@@ -45,7 +45,7 @@ def replay(
         linearized.add(call)
         if call > latest_call:
             latest_call = call
-    for op in paced(operations):
+    for op in interruptible(operations):
         if op.return_rank != NEVER and op.call_rank not in linearized:
             return f"{op} is missing"
     return None
@@ -61,7 +61,7 @@ def is_valid_columnar_witness(
     backend, columns = select_backend(len(history)), history.columns
     order = backend.array(decision.order)
     position, returned = backend.filled(len(history), 0), backend.filled(len(history), 0)
-    events = backend.view(columns.events) if backend.compiled else paced(columns.events)
+    events = backend.view(columns.events) if backend.compiled else interruptible(columns.events)
     key, keys = (columns.key, len(columns.keys)) if by_key else (array("q", [0]) * len(history), 1)
     scratch = position, returned, backend.filled(keys, 0)
     if not backend.compile_inline(respects_real_time)(
@@ -71,11 +71,13 @@ def is_valid_columnar_witness(
     if decision.rows and backend.compiled:
         wanted, held = (backend.filled(len(history) + 1, 0) for _ in range(2))
         return backend.compile_inline(is_legal_queue_order)(order, *decision.rows, returned, wanted, held)
-    initial, step = in_place(model)
+    initial, step = make_in_place_step(model)
     assert keys == 1 or initial is model.initial, "keys can share only a state that does not change in place"
     states, indexes = [initial] * keys, backend.to_words(order)
-    witness = taken(columns.kinds, gathered(columns.kind, indexes)) if columns.counted else history.at(indexes)
-    for key_index, operation in zip(gathered(key, indexes), outlined(witness), strict=True):
+    witness = (
+        select_operations(columns.kinds, gather(columns.kind, indexes)) if columns.has_kinds else history.at(indexes)
+    )
+    for key_index, operation in zip(gather(key, indexes), iter_outlines(witness), strict=True):
         states[key_index] = state = step(states[key_index], operation)
         if state is ILLEGAL:
             return False

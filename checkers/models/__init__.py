@@ -1,4 +1,4 @@
-"""All models by name: `from splitbrain.checkers import models`."""
+"""The built-in models, and lookup by name: `from splitbrain.checkers import models`."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -80,8 +80,9 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
 
 
 def get(name: str, initial: object = None) -> Model:
-    """Return the model of that name, with that initial value unless it is None. Raises ModelError for
-    an unknown name.
+    """Return the built-in model called `name`, with its default initial value if `initial` is None.
+
+    Raises ModelError for an unknown name.
     """
     if name not in MODELS:
         raise ModelError(f"no model named {name!r}; there are {', '.join(sorted(MODELS))}")

@@ -1,22 +1,22 @@
-"""Counters: the model, totals that a counter cannot have had, and the order that totals show."""
+"""The counter model, with a bounds check on reported totals and a heuristic order derived from them."""
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from itertools import accumulate
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.values import PLAIN
-from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
+from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.stale_reads import FindAnomaly
 
 
 def counter(initial: object = None) -> Model:
-    """Return a counter: `add` a whole number, which may report the new total, and `read` the total."""
-    start = 0 if initial is None else frozen_initial("counter", initial)
+    """Return a counter: `add` an integer, optionally reporting the new total, and `read` the total."""
+    start = 0 if initial is None else freeze_initial("counter", initial)
     if type(start) is not int:
-        raise ModelError(f"model counter: the initial value must be a whole number, not {start!r}")
+        raise ModelError(f"model counter: the initial value must be an integer, not {start!r}")
     return Model(
         "counter",
         start,
@@ -25,14 +25,14 @@ def counter(initial: object = None) -> Model:
         operations=frozenset({"add", "read"}),
         reads=frozenset({"read"}),
         commutes=_is_silent_add,
-        likely_order=by_totals(start),
-        find_anomaly=out_of_bounds(start),
+        likely_order=order_by_totals(start),
+        find_anomaly=out_of_bounds_finder(start),
     )
 
 
 def _is_silent_add(operation: Operation) -> bool:
-    one = operation
-    return one.f == "add" and (one.status == "info" or one.result is None or one.echoed)
+    """Return whether the operation is an `add` that does not report the new total."""
+    return operation.f == "add" and (operation.status == "info" or operation.result is None or operation.echoed)
 
 
 def _counter_step(total: State, operation: Operation) -> State | Illegal:
@@ -40,127 +40,131 @@ def _counter_step(total: State, operation: Operation) -> State | Illegal:
     if operation.f == "read":
         return total if operation.status != "ok" or operation.result == total else ILLEGAL
     if type(operation.value) is not int:  # sums of floats depend on the order of additions
-        raise ModelError(f"a counter adds whole numbers, not {operation.value!r}")
+        raise ModelError(f"a counter adds integers, not {operation.value!r}")
     after: int = total + operation.value
     reported = operation.status == "ok" and operation.result is not None and not operation.echoed
     return after if not reported or operation.result == after else ILLEGAL
 
 
-# Totals that a counter cannot have had.
+# Bounds on the totals that a counter can report.
 #
-# An operation that reports the total must have found everything that was added before it was called. Of the additions
-# that overlap with it, or that may have happened, the lowest total includes the negative ones and the highest the
-# positive ones. A total outside these bounds contradicts the additions called before the operation returned, whatever
-# else was read. O(n log n).
+# A reported total must include every addition that returned before the reporting operation was called. Of the
+# concurrent and indeterminate additions, the lower bound includes the negative ones and the upper bound the positive
+# ones. A total outside these bounds contradicts the additions called before the operation returned, regardless of any
+# other read. O(n log n).
 
 
-class _Sums:
-    """Sums of what was added before a given rank."""
+class _PrefixSums:
+    """Prefix sums of the additions, ordered by call rank or by return rank."""
 
     def __init__(self, adds: Sequence[Operation], rank: Callable[[Operation], int]) -> None:
-        ordered = sorted((one for one in paced(adds) if rank(one) != NEVER), key=rank)
-        self._ranks = [rank(one) for one in paced(ordered)]
-        self._positive = [0, *accumulate(max(0, one.value) for one in paced(ordered))]
-        self._negative = [0, *accumulate(min(0, one.value) for one in paced(ordered))]
+        ordered = sorted((op for op in interruptible(adds) if rank(op) != NEVER), key=rank)
+        self._ranks = [rank(op) for op in interruptible(ordered)]
+        self._positive = [0, *accumulate(max(0, op.value) for op in interruptible(ordered))]
+        self._negative = [0, *accumulate(min(0, op.value) for op in interruptible(ordered))]
 
-    def before(self, rank: int) -> tuple[int, int]:
-        """Return the sum of the positive and the sum of the negative additions."""
-        place = bisect_left(self._ranks, rank)
-        return self._positive[place], self._negative[place]
+    def sums_before(self, rank: int) -> tuple[int, int]:
+        """Return the sums of the positive and of the negative additions before `rank`."""
+        index = bisect_left(self._ranks, rank)
+        return self._positive[index], self._negative[index]
 
 
-def out_of_bounds(initial: int) -> FindAnomaly:
-    """Return the rule for a counter with that initial value."""
+def out_of_bounds_finder(initial: int) -> FindAnomaly:
+    """Return a `find_anomaly` hint that finds the first reported total outside its bounds."""
 
-    def found(operations: Sequence[Operation]) -> Anomaly | None:
-        adds = [one for one in paced(operations) if one.f == "add" and one.status != "fail"]
-        if any(type(one.value) is not int for one in paced(adds)):
-            return None  # no bounds are known, and the step will say where
-        called, returned = _Sums(adds, lambda one: one.call_rank), _Sums(adds, lambda one: one.return_rank)
-        reporting = [one for one in paced(operations) if one.returned and reports_total(one)]
-        for one in paced(sorted(reporting, key=lambda one: one.return_rank)):
-            more, less = called.before(one.return_rank)
-            definite_more, definite_less = returned.before(one.call_rank)
-            least = initial + definite_more + less
-            most = initial + more + definite_less
-            if one.f == "add":  # its own addition counts in full
-                least, most = least + max(0, one.value), most + min(0, one.value)
-            number = type(one.result) is int
-            if not (least <= one.result <= most if number else type(one.result) not in PLAIN):
-                return _anomaly(one, least, most, adds)
+    def find_anomaly(operations: Sequence[Operation]) -> Anomaly | None:
+        adds = [op for op in interruptible(operations) if op.f == "add" and op.status != "fail"]
+        if any(type(op.value) is not int for op in interruptible(adds)):
+            return None  # no bounds can be computed; the step function reports the malformed operation
+        called, returned = _PrefixSums(adds, lambda op: op.call_rank), _PrefixSums(adds, lambda op: op.return_rank)
+        reporting = [op for op in interruptible(operations) if op.returned and reports_total(op)]
+        for op in interruptible(sorted(reporting, key=lambda op: op.return_rank)):
+            called_positive, called_negative = called.sums_before(op.return_rank)
+            returned_positive, returned_negative = returned.sums_before(op.call_rank)
+            low = initial + returned_positive + called_negative
+            high = initial + called_positive + returned_negative
+            if op.f == "add":  # its own addition counts in full
+                low, high = low + max(0, op.value), high + min(0, op.value)
+            is_integer = type(op.result) is int
+            if not (low <= op.result <= high if is_integer else type(op.result) not in PLAIN):
+                return _out_of_bounds_anomaly(op, low, high, adds)
         return None
 
-    return found
+    return find_anomaly
 
 
-def reports_total(one: Operation) -> bool:
+def reports_total(op: Operation) -> bool:
     """Return whether the operation reported the total."""
-    return one.status == "ok" and (one.f == "read" or (one.result is not None and not one.echoed))
+    return op.status == "ok" and (op.f == "read" or (op.result is not None and not op.echoed))
 
 
-def _anomaly(one: Operation, least: int, most: int, adds: Sequence[Operation]) -> Anomaly:
-    core = {other.call_rank: other for other in paced(adds) if _matters(other, one, least)} | {one.call_rank: one}
-    bounds = f"between {least} and {most}" if least < most else f"{least}"
+def _out_of_bounds_anomaly(op: Operation, low: int, high: int, adds: Sequence[Operation]) -> Anomaly:
+    """Return the anomaly for an operation that reported a total outside `low`..`high`."""
+    core = {other.call_rank: other for other in interruptible(adds) if _affects_bound(other, op, low)} | {
+        op.call_rank: op
+    }
+    bounds = f"between {low} and {high}" if low < high else f"{low}"
     ordered = tuple(core[rank] for rank in sorted(core))
-    return Anomaly(
-        ordered, one, f", but with everything that was or may have been added until then, the total was {bounds}"
-    )
+    return Anomaly(ordered, op, f", but given the definite and possible additions until then, the total was {bounds}")
 
 
-def _matters(add: Operation, one: Operation, least: int) -> bool:
-    """Return whether an addition counts towards the bound that was exceeded."""
-    if add.return_rank < one.call_rank:
+def _affects_bound(add: Operation, op: Operation, low: int) -> bool:
+    """Return whether `add` contributes to the bound that `op` violated."""
+    if add.return_rank < op.call_rank:
         return True
-    is_too_low = type(one.result) is int and one.result < least
-    return add.call_rank < one.return_rank and (add.value < 0 if is_too_low else add.value > 0)
+    is_too_low = type(op.result) is int and op.result < low
+    return add.call_rank < op.return_rank and (add.value < 0 if is_too_low else add.value > 0)
 
 
-# The order of a counter that only grows, from the totals that its reads returned.
+# A likely order for a counter that only grows, derived from the totals that its reads returned.
 #
-# Reads follow each other by total. Between two of them, additions of that difference took place: those that returned
-# first, of all that had been called in time. If all additions are equal, this finds an order whenever there is one.
-# With different ones that would be the subset-sum problem, so that the search may have to decide. O(n log n).
+# Reads are sorted by total. The gap between two reads is filled with the additions that returned first, among those
+# that were called early enough. If all additions are equal, this finds a linearization whenever one exists. With
+# different amounts the problem is subset sum, so the search may have to decide. O(n log n).
 
 
-def by_totals(initial: int) -> Callable[[Sequence[Operation]], list[Operation] | None]:
+def order_by_totals(initial: int) -> Callable[[Sequence[Operation]], list[Operation] | None]:
     """Return `likely_order` for a counter with that initial value."""
 
     def likely_order(operations: Sequence[Operation]) -> list[Operation] | None:
-        adds = sorted((one for one in paced(operations) if one.f == "add"), key=_called, reverse=True)
-        if any(type(one.value) is not int or one.value < 0 or reports_total(one) for one in paced(adds)):
+        adds = sorted((op for op in interruptible(operations) if op.f == "add"), key=_call_rank, reverse=True)
+        if any(type(op.value) is not int or op.value < 0 or reports_total(op) for op in interruptible(adds)):
             return None
-        reads = [one for one in paced(operations) if one.f == "read" and one.returned]
-        if any(type(one.result) is not int for one in paced(reads)):
+        reads = [op for op in interruptible(operations) if op.f == "read" and op.returned]
+        if any(type(op.result) is not int for op in interruptible(reads)):
             return None
-        reads.sort(key=lambda one: one.result)  # equals stay in order of their calls
-        return _with_adds(reads, adds, initial)
+        reads.sort(key=lambda op: op.result)  # stable: equal totals stay in call order
+        return _interleave_adds(reads, adds, initial)
 
     return likely_order
 
 
-def _with_adds(reads: Sequence[Operation], adds: list[Operation], total: int) -> list[Operation] | None:
-    """Return the reads with the additions between them. `adds` has the one that was called first at its end."""
+def _interleave_adds(reads: Sequence[Operation], adds: list[Operation], total: int) -> list[Operation] | None:
+    """Insert additions between the sorted reads so that each read sees its total; return None if that fails.
+
+    `adds` is sorted by descending call rank, and is consumed.
+    """
     order: list[Operation] = []
     called: list[tuple[int, int, Operation]] = []
-    limits = [*accumulate((one.return_rank for one in paced(reversed(reads))), min, initial=NEVER)][::-1]
-    for read, limit in paced(zip(reads, limits[:-1], strict=True)):
+    limits = [*accumulate((op.return_rank for op in interruptible(reversed(reads))), min, initial=NEVER)][::-1]
+    for read, limit in interruptible(zip(reads, limits[:-1], strict=True)):
         while adds and adds[-1].call_rank < limit:
-            one = adds.pop()
-            heappush(called, (one.return_rank, one.call_rank, one))
+            op = adds.pop()
+            heappush(called, (op.return_rank, op.call_rank, op))
         while called and total + called[0][2].value <= read.result and (total < read.result or _is_due(called, read)):
             order.append(heappop(called)[2])
             total += order[-1].value
         if total != read.result:
             return None
         order.append(read)
-    rest = [one for *_, one in called if one.returned] + [one for one in paced(adds) if one.returned]
-    return [*order, *sorted(rest, key=_called)]
+    rest = [op for *_, op in called if op.returned] + [op for op in interruptible(adds) if op.returned]
+    return [*order, *sorted(rest, key=_call_rank)]
 
 
 def _is_due(called: Sequence[tuple[int, int, Operation]], read: Operation) -> bool:
-    """Return whether the next addition, which must then be one of 0, had returned before the read was called."""
+    """Return whether the next addition, whose amount must be 0 here, returned before the read was called."""
     return called[0][0] < read.call_rank
 
 
-def _called(operation: Operation) -> int:
+def _call_rank(operation: Operation) -> int:
     return operation.call_rank

@@ -1,4 +1,4 @@
-"""The functions behind some hints of the built-in models: `satisfiable`, `values_of` and `projections`.
+"""Implementations of the `satisfiable`, `values_of` and `projections` hints that several built-in models share.
 
 tests/checkers/models/test_hints.py compares each of them with brute force.
 """
@@ -16,8 +16,8 @@ from splitbrain.checkers.models.model import Model, Projections, State
 from splitbrain.checkers.models.registers import register
 
 
-class Pair(Struct, frozen=True):
-    """The name of a projection of a set: two elements, and no others."""
+class ElementPair(Struct, frozen=True):
+    """Identifies the projection of a set onto two elements."""
 
     elements: frozenset[Hashable]
 
@@ -25,126 +25,133 @@ class Pair(Struct, frozen=True):
         return " and ".join(sorted(map(repr, self.elements)))
 
 
-class Undoings(NamedTuple):
-    """When the removes of an element or the releases of an owner returned, and the earliest call from each on."""
+class RemovalIndex(NamedTuple):
+    """An index over the removes of one set element, or the releases of one lock owner.
+
+    `returns` holds their return ranks in ascending order. `calls[i]` is the earliest call rank among the operations
+    from position i on.
+    """
 
     returns: Sequence[int] = ()
     calls: Sequence[int] = (NEVER,)
 
     @classmethod
-    def of(cls, operations: Iterable[Operation]) -> "Undoings":
-        latest_first = sorted(operations, key=lambda one: one.return_rank, reverse=True)
-        calls = [*accumulate((one.call_rank for one in latest_first), min, initial=NEVER)]
-        return cls([one.return_rank for one in reversed(latest_first)], calls[::-1])
+    def of(cls, operations: Iterable[Operation]) -> "RemovalIndex":
+        latest_first = sorted(operations, key=lambda op: op.return_rank, reverse=True)
+        calls = [*accumulate((op.call_rank for op in latest_first), min, initial=NEVER)]
+        return cls([op.return_rank for op in reversed(latest_first)], calls[::-1])
 
-    def first_call_after(self, done: Operation) -> int:
-        """Return the earliest call of those that may have taken place after the operation, or NEVER. O(log n)."""
-        return self.calls[bisect_right(self.returns, done.call_rank)]
-
-
-Test = Callable[[Operation], bool]
-PUTS = frozenset({"enqueue", "push", "add"})
-TAKES = frozenset({"dequeue", "pop", "read"})
+    def first_call_after(self, operation: Operation) -> int:
+        """Return the earliest call of a removal that can be linearized after `operation`, or NEVER. O(log n)."""
+        return self.calls[bisect_right(self.returns, operation.call_rank)]
 
 
-def items(value: State) -> tuple[State, ...]:
-    """Return the elements of a list. Anything else counts as a list of itself, and null as the empty list."""
+Predicate = Callable[[Operation], bool]
+INSERTIONS = frozenset({"enqueue", "push", "add"})
+RETRIEVALS = frozenset({"dequeue", "pop", "read"})
+
+
+def as_items(value: State) -> tuple[State, ...]:
+    """Return the elements of a list. Null counts as the empty list, and any other value as a one-element list."""
     return value if isinstance(value, tuple) else () if value is None else (value,)
 
 
-def elements(value: State) -> frozenset[State]:
+def as_elements(value: State) -> frozenset[State]:
     """Return the elements of a set, or of a list in any order."""
-    return value if isinstance(value, frozenset) else frozenset(items(value))
+    return value if isinstance(value, frozenset) else frozenset(as_items(value))
 
 
-def repeated(value: State) -> tuple[State] | None:
-    """Return an element that is in a list more than once, in a tuple; None if there is none."""
-    found = items(value) if not isinstance(value, frozenset) else ()
-    if len(found) == len(frozenset(found)):
+def find_duplicate(value: State) -> tuple[State] | None:
+    """Return an element that occurs more than once in a list, wrapped in a 1-tuple, or None if there is none."""
+    values = as_items(value) if not isinstance(value, frozenset) else ()
+    if len(values) == len(frozenset(values)):
         return None
-    first: dict[State, int] = {}
-    return (next(one for place, one in enumerate(found) if first.setdefault(one, place) < place),)
+    first_index: dict[State, int] = {}
+    return (next(value for index, value in enumerate(values) if first_index.setdefault(value, index) < index),)
 
 
-def put_before(initial: State) -> Callable[[Iterable[Operation]], Test]:
-    """Return `satisfiable` for sets, queues and stacks: whatever is taken or read was there initially, or was put."""
+def collection_satisfiable(initial: State) -> Callable[[Iterable[Operation]], Predicate]:
+    """Return `satisfiable` for sets, queues and stacks: each returned element is an initial or an inserted one."""
 
-    def satisfiable(operations: Iterable[Operation]) -> Test:
-        available = {*elements(initial), *(one.value for one in operations if one.f in PUTS)}
+    def satisfiable(operations: Iterable[Operation]) -> Predicate:
+        available = {*as_elements(initial), *(op.value for op in operations if op.f in INSERTIONS)}
 
         def is_available(operation: Operation) -> bool:
-            if operation.status != "ok" or operation.result is None or operation.f not in TAKES:
+            if operation.status != "ok" or operation.result is None or operation.f not in RETRIEVALS:
                 return True
             if operation.f != "read":
                 return operation.result in available
-            return elements(operation.result) <= available and repeated(operation.result) is None
+            return as_elements(operation.result) <= available and find_duplicate(operation.result) is None
 
         return is_available
 
     return satisfiable
 
 
-def texts_before(initial: State) -> Callable[[Iterable[Operation]], Test]:
-    """Return `satisfiable` for texts: a `get` returns the initial text, one that was put, or one that ends with an
-    appended value.
+def string_satisfiable(initial: State) -> Callable[[Iterable[Operation]], Predicate]:
+    """Return `satisfiable` for strings.
+
+    A `get` must return the initial string, a string that was put, or a string that ends with an appended value.
     """
 
-    def satisfiable(operations: Iterable[Operation]) -> Test:
+    def satisfiable(operations: Iterable[Operation]) -> Predicate:
         puts: dict[object, set[State]] = {}
         appended: dict[object, set[str]] = {}
-        for one in operations:
-            if one.f == "put":
-                puts.setdefault(one.key, set()).add(one.value)
-            elif one.f == "append":
-                appended.setdefault(one.key, set()).add(str(one.value))
-        endings = {key: tuple(texts) for key, texts in appended.items()}
+        for op in operations:
+            if op.f == "put":
+                puts.setdefault(op.key, set()).add(op.value)
+            elif op.f == "append":
+                appended.setdefault(op.key, set()).add(str(op.value))
+        suffixes_by_key = {key: tuple(suffixes) for key, suffixes in appended.items()}
 
-        def may_be_there(operation: Operation) -> bool:
-            text, key = operation.result, operation.key
-            if operation.f != "get" or operation.status != "ok" or text == initial or text in puts.get(key, ()):
+        def is_possible(operation: Operation) -> bool:
+            string, key = operation.result, operation.key
+            if operation.f != "get" or operation.status != "ok" or string == initial or string in puts.get(key, ()):
                 return True
-            return isinstance(text, str) and text.endswith(endings.get(key, ()))
+            return isinstance(string, str) and string.endswith(suffixes_by_key.get(key, ()))
 
-        return may_be_there
+        return is_possible
 
     return satisfiable
 
 
-def value_put_or_taken(initial: State) -> Callable[[Operation], tuple[State, ...] | None]:
-    """Return `values_of` for queues and stacks: the value that an operation put or took.
+def queue_values_of(initial: State) -> Callable[[Operation], tuple[State, ...] | None]:
+    """Return `values_of` for queues and stacks: the value that an operation inserted or removed.
 
-    Without all operations on one value, the others get the same results, since the order among the remaining values is
-    the same. Null counts as a value, whether it was taken or the queue was empty. An operation that may have taken any
-    value has to stay, and so do operations on values that were there initially.
+    Deleting all operations on one value does not change the results of the others, since the remaining values keep
+    their order. Null counts as a value, whether it was dequeued or the queue was empty. An indeterminate dequeue or
+    pop, which may have removed any value, cannot be deleted, and neither can operations on initial values.
     """
-    at_first = frozenset(items(initial))
+    initial_values = frozenset(as_items(initial))
 
     def values_of(operation: Operation) -> tuple[State, ...] | None:
-        if operation.f not in PUTS and operation.status != "ok":
+        if operation.f not in INSERTIONS and operation.status != "ok":
             return None
-        value = operation.value if operation.f in PUTS else operation.result
-        return None if value in at_first else (value,)
+        value = operation.value if operation.f in INSERTIONS else operation.result
+        return None if value in initial_values else (value,)
 
     return values_of
 
 
-def element_projections(initial: State, whole: Callable[[State], Model]) -> Projections:
-    """Return the projections of a set: for each element a register that holds 1 while the element is in the set, and
-    for each pair a set of two, of which `whole` returns the model.
+def element_projections(initial: State, make_set_model: Callable[[State], Model]) -> Projections:
+    """Return the projections of a set.
+
+    Each element projects to a register that holds 1 while the element is in the set. Each pair of elements projects to
+    a set restricted to these two, whose model `make_set_model` builds.
     """
 
     def model(name: Hashable) -> Model:
-        if isinstance(name, Pair):
-            return whole(elements(initial) & name.elements)
-        return register(int(name in elements(initial)))
+        if isinstance(name, ElementPair):
+            return make_set_model(as_elements(initial) & name.elements)
+        return register(int(name in as_elements(initial)))
 
     def project(element: Hashable, operation: Operation) -> Operation | None:
-        if isinstance(element, Pair):
+        if isinstance(element, ElementPair):
             if operation.f == "read":
-                return replace(operation, result=elements(operation.result) & element.elements)
+                return replace(operation, result=as_elements(operation.result) & element.elements)
             return operation if operation.value in element.elements else None
         if operation.f == "read":
-            return replace(operation, result=int(element in elements(operation.result)))
+            return replace(operation, result=int(element in as_elements(operation.result)))
         if operation.value != element:
             return None
         if operation.f == "contains":
@@ -153,7 +160,7 @@ def element_projections(initial: State, whole: Callable[[State], Model]) -> Proj
 
     return Projections(
         names=lambda operation: (
-            sorted(elements(operation.result), key=repr) if operation.f == "read" else [operation.value]
+            sorted(as_elements(operation.result), key=repr) if operation.f == "read" else [operation.value]
         ),
         model=model,
         project=project,

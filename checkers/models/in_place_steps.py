@@ -1,6 +1,6 @@
-"""Steps that change their state in place, for following a single order.
+"""Step functions that mutate their state, for replaying a single order.
 
-A pure step copies its state, so that the replay of a set that grows, or of a deep queue, would take quadratic time.
+A pure step copies its state, so replaying a growing set or a long queue would take quadratic time.
 """
 
 from collections import Counter, deque
@@ -10,80 +10,81 @@ from typing import Any
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Model, State, Step
-from splitbrain.checkers.models.multi_register import applied
-from splitbrain.checkers.models.queues import Bag, got, not_null, priority
-from splitbrain.checkers.models.sets import agrees
+from splitbrain.checkers.models.multi_register import apply_micro_ops
+from splitbrain.checkers.models.queues import Bag, can_return, priority_key, require_not_null
+from splitbrain.checkers.models.sets import is_legal_read
 from splitbrain.checkers.models.validation import BuiltInStep
 
 
-def in_place(model: Model) -> tuple[Any, Step]:
-    """Return an initial state and a step that may change it. After an illegal operation, the state is of no use."""
-    if model.datatype not in _MUTABLE:
-        # A bound method is called faster than its object.
+def make_in_place_step(model: Model) -> tuple[Any, Step]:
+    """Return an initial state and a step function that may mutate it. An illegal operation invalidates the state."""
+    if model.datatype not in _IN_PLACE_STEPS:
+        # Calling the bound method is faster than calling the object.
         return model.initial, model.step.__call__ if isinstance(model.step, BuiltInStep) else model.step
-    thawed, step = _MUTABLE[model.datatype]
-    return thawed(model.initial), BuiltInStep(Model(model.name, model.initial, step)).__call__
+    make_mutable, step = _IN_PLACE_STEPS[model.datatype]
+    return make_mutable(model.initial), BuiltInStep(Model(model.name, model.initial, step)).__call__
 
 
-def _set_step(held: set[State], operation: Operation) -> object:
+def _set_step(contents: set[State], operation: Operation) -> object:
     if operation.f == "add":
-        held.add(operation.value)
+        contents.add(operation.value)
     elif operation.f == "remove":
-        held.discard(operation.value)
-    elif not agrees(operation, held):
+        contents.discard(operation.value)
+    elif not is_legal_read(operation, contents):
         return ILLEGAL
-    return held
+    return contents
 
 
-def _queue_step(held: deque[State], operation: Operation) -> object:
+def _queue_step(contents: deque[State], operation: Operation) -> object:
     if operation.f == "enqueue":
-        held.append(operation.value)
-    elif not got(operation, held.popleft() if held else None):
+        contents.append(operation.value)
+    elif not can_return(operation, contents.popleft() if contents else None):
         return ILLEGAL
-    return held
+    return contents
 
 
-def _stack_step(held: list[State], operation: Operation) -> object:
+def _stack_step(contents: list[State], operation: Operation) -> object:
     if operation.f == "push":
-        held.append(operation.value)
-    elif not got(operation, held.pop() if held else None):
+        contents.append(operation.value)
+    elif not can_return(operation, contents.pop() if contents else None):
         return ILLEGAL
-    return held
+    return contents
 
 
 def _priority_step(heap: list[tuple[Any, State]], operation: Operation) -> object:
     if operation.f == "enqueue":
-        heappush(heap, (priority(operation.value), operation.value))
-    elif not got(operation, heappop(heap)[1] if heap else None):
+        heappush(heap, (priority_key(operation.value), operation.value))
+    elif not can_return(operation, heappop(heap)[1] if heap else None):
         return ILLEGAL
     return heap
 
 
-def _counted(state: tuple[Bag, int]) -> tuple[Counter[State], int, int]:
-    held, leaving = state
-    return Counter(value for value, _ in held), len(held), leaving
+def _to_counter(state: tuple[Bag, int]) -> tuple[Counter[State], int, int]:
+    """Convert the state of an unordered queue to (count of each value, size, pending removals)."""
+    contents, pending_removals = state
+    return Counter(value for value, _ in contents), len(contents), pending_removals
 
 
 def _unordered_step(state: tuple[Counter[State], int, int], operation: Operation) -> object:
-    held, size, leaving = state
+    contents, size, pending_removals = state
     if operation.f == "dequeue" and operation.status == "info":
-        return (held, size, leaving + 1) if leaving + 1 < size else (Counter(), 0, 0)
-    if leaving:
+        return (contents, size, pending_removals + 1) if pending_removals + 1 < size else (Counter(), 0, 0)
+    if pending_removals:
         return ILLEGAL
     if operation.f == "enqueue":
-        held[not_null(operation.value)] += 1
-        return held, size + 1, 0
+        contents[require_not_null(operation.value)] += 1
+        return contents, size + 1, 0
     if operation.result is None:
         return ILLEGAL if size else state
-    held[operation.result] -= 1
-    return (held, size - 1, 0) if held[operation.result] >= 0 else ILLEGAL
+    contents[operation.result] -= 1
+    return (contents, size - 1, 0) if contents[operation.result] >= 0 else ILLEGAL
 
 
-_MUTABLE: Mapping[str, tuple[Callable[[Any], object], Step]] = {
+_IN_PLACE_STEPS: Mapping[str, tuple[Callable[[Any], object], Step]] = {
     "set": (set, _set_step),
     "queue": (deque, _queue_step),
     "stack": (list, _stack_step),
-    "priority-queue": (lambda ascending: [(priority(value), value) for value in ascending], _priority_step),
-    "unordered-queue": (_counted, _unordered_step),
-    "multi-register": (dict, lambda held, operation: held if applied(operation, held) else ILLEGAL),
+    "priority-queue": (lambda ascending: [(priority_key(value), value) for value in ascending], _priority_step),
+    "unordered-queue": (_to_counter, _unordered_step),
+    "multi-register": (dict, lambda contents, operation: contents if apply_micro_ops(operation, contents) else ILLEGAL),
 }

@@ -1,7 +1,8 @@
-"""What a register or a text may have held before its history began, if nobody knows.
+"""Candidate initial values of a register or string whose initial value is unknown.
 
-Every successful operation but `append` shows the value or replaces it. So only operations that were called before the
-first of them returned can depend on the initial value, and any that they do not name is as good as any other.
+Every successful operation except `append` reveals the value or replaces it. So only operations that were called before
+the first such operation returned can depend on the initial value, and all values that they do not mention are
+equivalent.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,31 +12,35 @@ from msgspec import UNSET
 
 from splitbrain.checkers.history import NEVER, History, Operation
 
-OLDER = "(an older value)"
-MAY_BE_UNKNOWN = ("register", "cas-register", "versioned-register", "revision-register", "kv")
+UNOBSERVED_VALUE = "(an older value)"
+MODELS_WITH_UNKNOWN_INITIAL = ("register", "cas-register", "versioned-register", "revision-register", "kv")
 
 
-def beginnings(history: History) -> list[object]:
-    """Return initial values such that, if any makes the history of one key linearizable, one of these does."""
+def candidate_initial_values(history: History) -> list[object]:
+    """Return candidate initial values for a single-key history.
+
+    If any initial value makes the history linearizable, one of the candidates does.
+    """
     returned = (history.operations[~code] for code in history.columns.events if code < 0)
-    end = next((one.return_rank for one in returned if one.status == "ok" and one.f != "append"), NEVER)
-    early = sorted(takewhile(lambda one: one.call_rank < end, history), key=lambda one: one.return_rank)
-    appended = [str(one.value) for one in early if one.f == "append"]
-    return [*dict.fromkeys(value for one in early for value in _named(one, appended)), OLDER]
+    end = next((op.return_rank for op in returned if op.status == "ok" and op.f != "append"), NEVER)
+    early = sorted(takewhile(lambda op: op.call_rank < end, history), key=lambda op: op.return_rank)
+    appended = [str(op.value) for op in early if op.f == "append"]
+    return [*dict.fromkeys(value for op in early for value in _implied_initial_values(op, appended)), UNOBSERVED_VALUE]
 
 
-def _named(one: Operation, appended: Sequence[str]) -> Iterator[object]:
-    if one.f == "cas" and one.status != "fail" and isinstance(one.value, tuple):
-        yield from one.value[:1]
-    elif one.actual is not UNSET:
-        yield one.actual
-    elif one.status == "ok" and one.f in ("read", "get"):
-        yield from _without_endings(one.result, appended) if isinstance(one.result, str) else [one.result]
+def _implied_initial_values(op: Operation, appended: Sequence[str]) -> Iterator[object]:
+    """Yield the initial values that would explain what the operation observed."""
+    if op.f == "cas" and op.status != "fail" and isinstance(op.value, tuple):
+        yield from op.value[:1]
+    elif op.actual is not UNSET:
+        yield op.actual
+    elif op.status == "ok" and op.f in ("read", "get"):
+        yield from _strip_suffixes(op.result, appended) if isinstance(op.result, str) else [op.result]
 
 
-def _without_endings(text: str, appended: Sequence[str]) -> list[str]:
-    """Return the text with any number of these endings taken off, the shortest first."""
-    found = [text]
-    for longer in found:
-        found += sorted({longer.removesuffix(ending) for ending in appended}.difference(found))
-    return sorted(found, key=len)
+def _strip_suffixes(string: str, appended: Sequence[str]) -> list[str]:
+    """Return every string obtained by removing any number of `appended` suffixes from `string`, shortest first."""
+    prefixes = [string]
+    for longer in prefixes:
+        prefixes += sorted({longer.removesuffix(suffix) for suffix in appended}.difference(prefixes))
+    return sorted(prefixes, key=len)

@@ -1,4 +1,4 @@
-"""A map of keys to text with `get`, `put` and `append`, key by key or as one state."""
+"""A map from keys to strings with `get`, `put` and `append`, checked per key or as a single state."""
 
 from bisect import bisect_left
 from collections import defaultdict
@@ -7,19 +7,19 @@ from functools import cache
 from itertools import pairwise
 from operator import attrgetter
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.models.hints import texts_before
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, frozen_initial
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_cells
+from splitbrain.checkers.models.hints import string_satisfiable
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, freeze_initial
+from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
 
 GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append"})
 
 
 def kv(initial: object = None) -> Model:
-    """Return a map of keys to text with `get`, `put` and `append`. Each key starts as "" and is checked separately."""
-    start = _initial_text("kv", initial)
+    """Return a map of keys to strings with `get`, `put` and `append`. Keys start as "" and are checked separately."""
+    start = _initial_string("kv", initial)
     return Model(
         "kv",
         start,
@@ -27,17 +27,17 @@ def kv(initial: object = None) -> Model:
         operations=GETS | PUTS | APPENDS,
         reads=GETS,
         overwrites=PUTS,
-        normalizer=_merge_unseen,
+        normalizer=_unseen_normalizer,
         appends=APPENDS if isinstance(start, str) else frozenset(),
-        satisfiable=texts_before(start),
-        find_anomaly=stale_cells(lambda one: _cell_access(None, one), lambda _: start, PUTS),
+        satisfiable=string_satisfiable(start),
+        find_anomaly=stale_read_finder(lambda op: _cell_access(None, op), lambda _: start, PUTS),
         relaxed=Model("loose-kv", (start, False), _relaxed_kv_step, reads=GETS),
     )
 
 
 def kv_unsplit(initial: object = None) -> Model:
-    """Return the same map with all keys in one state, which shows what checking keys separately saves."""
-    start = _initial_text("kv-unsplit", initial)
+    """Return the `kv` model with all keys in one state, to measure what checking keys separately saves."""
+    start = _initial_string("kv-unsplit", initial)
 
     def step(state: State, operation: Operation) -> State | Illegal:
         return _kv_unsplit_step(start, state, operation)
@@ -50,122 +50,123 @@ def kv_unsplit(initial: object = None) -> Model:
         operations=GETS | PUTS | APPENDS,
         reads=GETS,
         per_key=False,
-        normalizer=_merge_unseen_by_key,
+        normalizer=_unseen_normalizer_by_key,
         footprint=attrgetter("key"),
-        satisfiable=texts_before(start),
+        satisfiable=string_satisfiable(start),
         projections=Projections(
-            names=lambda one: (one.key,),
+            names=lambda op: (op.key,),
             model=lambda _: kv(start),
-            project=lambda key, one: one if one.key == key else None,
+            project=lambda key, op: op if op.key == key else None,
         ),
-        find_anomaly=stale_cells(lambda one: _cell_access(one.key, one), lambda _: start, PUTS, projected=True),
+        find_anomaly=stale_read_finder(lambda op: _cell_access(op.key, op), lambda _: start, PUTS, projected=True),
     )
 
 
-def _initial_text(name: str, initial: object) -> State:
-    return "" if initial is None else frozen_initial(name, initial)
+def _initial_string(name: str, initial: object) -> State:
+    return "" if initial is None else freeze_initial(name, initial)
 
 
-def _merge_unseen(operations: Iterable[Operation]) -> Callable[[State], State]:
-    """Return a function that merges all texts that no `get` returned the beginning or whole of.
+def _unseen_normalizer(operations: Iterable[Operation]) -> Callable[[State], State]:
+    """Return a normalizer that maps to UNSEEN every string that is not a prefix of the result of some `get`.
 
-    Whatever is appended to such a text, no operation can tell until the next `put`.
+    No operation can distinguish two such strings before the next `put`, regardless of what is appended.
     """
-    results = {one.result for one in operations if one.f == "get" and one.status == "ok"}
-    got = sorted(text for text in results if isinstance(text, str))
+    results = {op.result for op in operations if op.f == "get" and op.status == "ok"}
+    observed = sorted(string for string in results if isinstance(string, str))
 
     @cache
-    def is_prefix(text: str) -> bool:
-        place = bisect_left(got, text)
-        return place < len(got) and got[place].startswith(text)
+    def is_prefix(string: str) -> bool:
+        index = bisect_left(observed, string)
+        return index < len(observed) and observed[index].startswith(string)
 
-    def merged(text: State) -> State:
-        return UNSEEN if isinstance(text, str) and not is_prefix(text) else text
+    def normalize(string: State) -> State:
+        return UNSEEN if isinstance(string, str) and not is_prefix(string) else string
 
-    return merged
+    return normalize
 
 
-def _merge_unseen_by_key(operations: Iterable[Operation]) -> Callable[[State], State]:
-    """Return the same for a state of many keys."""
+def _unseen_normalizer_by_key(operations: Iterable[Operation]) -> Callable[[State], State]:
+    """Return a normalizer that applies `_unseen_normalizer` to each key of a `kv_unsplit` state."""
     by_key: dict[object, list[Operation]] = {}
     for operation in operations:
         by_key.setdefault(operation.key, []).append(operation)
-    merge = {key: _merge_unseen(found) for key, found in by_key.items()}
+    normalizers = {key: _unseen_normalizer(key_operations) for key, key_operations in by_key.items()}
 
-    def merged(state: State) -> State:
+    def normalize(state: State) -> State:
         assert isinstance(state, frozenset)
-        return frozenset((key, merge[key](text)) for key, text in state)
+        return frozenset((key, normalizers[key](string)) for key, string in state)
 
-    return merged
+    return normalize
 
 
-def text_of_a_new_key(unsplit: Model) -> str | None:
-    """Return what the step of `kv_unsplit` takes each key to hold at first, or None if that is no text."""
+def initial_string_of_key(unsplit: Model) -> str | None:
+    """Return the initial value of every key of a `kv_unsplit` model, or None if it is not a string."""
     appended = unsplit.step(frozenset(), Operation(f="append", value=".", call_time=0))
     assert isinstance(appended, frozenset)
-    text: str = dict(appended)[None][:-1]
-    return None if unsplit.step(frozenset(), Operation(f="get", result=text, call_time=0)) is ILLEGAL else text
+    string: str = dict(appended)[None][:-1]
+    return None if unsplit.step(frozenset(), Operation(f="get", result=string, call_time=0)) is ILLEGAL else string
 
 
 def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tuple[Key, str, str, str]]:
-    """Yield every way in which an append can lead towards what a get returned: key, text before, value, text after."""
-    said = defaultdict[Key, defaultdict[str, set[str]]](lambda: defaultdict(set))
-    for one in paced(operations):
-        said[one.key][one.f].add(one.result if one.f == "get" else one.value)
-    for key, texts in paced(said.items()):
-        firsts, appended = {start, *texts["put"]}, texts["append"] - {""}
-        begun, continued = _found_at(firsts - {""}), _found_at(appended)
-        for got, following in paced(pairwise([*sorted(texts["get"]), ""])):
-            if following.startswith(got):
+    """Yield (key, string before, appended value, string after) for each append that can lead to a `get` result."""
+    strings_by_key = defaultdict[Key, defaultdict[str, set[str]]](lambda: defaultdict(set))
+    for op in interruptible(operations):
+        strings_by_key[op.key][op.f].add(op.result if op.f == "get" else op.value)
+    for key, strings in interruptible(strings_by_key.items()):
+        bases, appended = {start, *strings["put"]}, strings["append"] - {""}
+        match_base, match_append = _substring_matcher(bases - {""}), _substring_matcher(appended)
+        for result, following in interruptible(pairwise([*sorted(strings["get"]), ""])):
+            if following.startswith(result):
                 continue
-            ends = {*map(len, begun(got, 0) | firsts & {""})}
-            for end in filter(ends.__contains__, paced(range(len(got)))):
-                for value in sorted(continued(got, end)):
+            ends = {*map(len, match_base(result, 0) | bases & {""})}
+            for end in filter(ends.__contains__, interruptible(range(len(result)))):
+                for value in sorted(match_append(result, end)):
                     ends.add(end + len(value))
-                    yield key, got[:end], value, got[:end] + value
+                    yield key, result[:end], value, result[:end] + value
 
 
-def _found_at(pieces: set[str]) -> Callable[[str, int], set[str]]:
-    """Return a function that says which of the pieces stand at a place in a text."""
+def _substring_matcher(pieces: set[str]) -> Callable[[str, int], set[str]]:
+    """Return a function that, given a string and an offset, returns the `pieces` that occur at that offset."""
     head, sizes = min(map(len, pieces), default=0), defaultdict(set)
     for piece in pieces:
         sizes[piece[:head]].add(len(piece))
-    return lambda text, at: pieces & {text[at : at + size] for size in sizes.get(text[at : at + head], ())}
+    return lambda string, offset: (
+        pieces & {string[offset : offset + size] for size in sizes.get(string[offset : offset + head], ())}
+    )
 
 
-def _kv_step(text: State, operation: Operation) -> State | Illegal:
+def _kv_step(string: State, operation: Operation) -> State | Illegal:
     if operation.f == "get":
-        return text if operation.status != "ok" or operation.result == text else ILLEGAL
+        return string if operation.status != "ok" or operation.result == string else ILLEGAL
     if operation.f == "put":
         value: State = operation.value
         return value
-    return UNSEEN if text is UNSEEN else f"{text}{operation.value}"
+    return UNSEEN if string is UNSEEN else f"{string}{operation.value}"
 
 
 def _relaxed_kv_step(last: State, operation: Operation) -> State | Illegal:
-    """Step what the last update says of a text: all of it after a put, how it ends after an append."""
+    """Step a state that keeps only the last update: the whole string after a put, or its suffix after an append."""
     assert isinstance(last, tuple)
-    value, is_ending = last
+    value, is_suffix = last
     if operation.f == "get":
-        text = operation.result
-        agrees = text == value or (is_ending and isinstance(text, str) and text.endswith(value))
+        string = operation.result
+        agrees = string == value or (is_suffix and isinstance(string, str) and string.endswith(value))
         return last if operation.status != "ok" or agrees else ILLEGAL
     return (str(operation.value), True) if operation.f == "append" else (operation.value, False)
 
 
-def _cell_access(cell: Hashable, operation: Operation) -> tuple[list[Update], list[Observation]]:
-    """Return what an operation wrote to a text, and what it observed if it returned."""
-    one = operation
-    if one.f == "get":
-        return [], [Observation(cell, one.result, one)] if one.returned and one.status == "ok" else []
-    return ([Update(cell, one.value, one, one.f == "append")] if one.status != "fail" else []), []
+def _cell_access(cell: Hashable, op: Operation) -> tuple[list[Update], list[Observation]]:
+    """Return the operation's update of the string in `cell`, and its observation if it returned."""
+    if op.f == "get":
+        return [], [Observation(cell, op.result, op)] if op.returned and op.status == "ok" else []
+    return ([Update(cell, op.value, op, op.f == "append")] if op.status != "fail" else []), []
 
 
 def _kv_unsplit_step(start: State, state: State, operation: Operation) -> State | Illegal:
     assert isinstance(state, frozenset)
-    texts = dict(state)
-    before = texts.get(operation.key, start)
+    strings = dict(state)
+    before = strings.get(operation.key, start)
     after = _kv_step(before, operation)
     if isinstance(after, Illegal) or after is before:
         return ILLEGAL if isinstance(after, Illegal) else state
-    return frozenset({**texts, operation.key: after}.items())
+    return frozenset({**strings, operation.key: after}.items())

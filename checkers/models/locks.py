@@ -1,28 +1,28 @@
-"""Models of locks with owners: `acquire` and `release` take the name of the owner.
+"""Models of locks with owners: the argument of `acquire` and `release` is the name of the owner.
 
-`lock` is held until its owner releases it. Whoever acquires it while another one holds it proves a violation.
+`lock` is held until its owner releases it. Acquiring it while another owner holds it is a violation.
 
-`fenced-lock` is held for a lease at most, and every `acquire` returns a fencing token. A holder whose lease has expired
-may still believe that it holds the lock. That is no fault of the lock, since the resource that it protects refuses
-older tokens (Kleppmann, "How to do distributed locking", 2016). So another one may acquire the lock at any time, but:
+`fenced-lock` is held for at most one lease, and every `acquire` returns a fencing token. A holder whose lease has
+expired may still believe that it holds the lock. That is not a bug in the lock, since the protected resource rejects
+older tokens (Kleppmann, "How to do distributed locking", 2016). So another owner may acquire the lock at any time, but:
 
-- each token is greater than all tokens before it;
+- each token is greater than all earlier tokens;
 - a `release` succeeds only for the owner who acquired the lock last, and only once.
 
-In both, an `acquire` of unknown outcome may hold the lock from then on.
+In both models, an indeterminate `acquire` may hold the lock from its call onwards.
 """
 
 from collections.abc import Iterable, Sequence
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.hints import Undoings
-from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, frozen_initial
+from splitbrain.checkers.models.hints import RemovalIndex
+from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
 
 OPERATIONS = frozenset({"acquire", "release"})
 
 
-NAMELESS = "anybody"
+ANONYMOUS_OWNER = "anybody"
 """The owner of a fenced lock whose operations do not name one."""
 
 
@@ -30,15 +30,15 @@ def lock(initial: object = None) -> Model:
     """Return a lock that is free, or held by the owner `initial`."""
     return Model(
         "lock",
-        frozen_initial("lock", initial),
-        _step,
+        freeze_initial("lock", initial),
+        _lock_step,
         datatype="lock",
         operations=OPERATIONS,
-        find_anomaly=_two_holders,
+        find_anomaly=_find_two_holders,
     )
 
 
-def _step(holder: State, operation: Operation) -> State | Illegal:
+def _lock_step(holder: State, operation: Operation) -> State | Illegal:
     owner: State = owner_of(operation)
     if operation.f == "acquire":
         return owner if holder is None else ILLEGAL
@@ -52,39 +52,46 @@ def owner_of(operation: Operation) -> State:
     return owner
 
 
-def _two_holders(operations: Sequence[Operation]) -> Anomaly | None:
-    """Return two acquisitions without a release that could have come between them, whichever was first."""
+def _find_two_holders(operations: Sequence[Operation]) -> Anomaly | None:
+    """Find two acquisitions that no release can separate, in either order."""
     released: dict[State, list[Operation]] = {}
-    for one in paced(operations):
-        if one.f == "release" and one.status != "fail":
-            released.setdefault(one.value, []).append(one)
-    releases = {owner: Undoings.of(made) for owner, made in paced(released.items())}
-    before: Operation | None = None
-    for one in paced(_acquired(operations)):
-        if before is not None and not (_may_follow(before, one, releases) or _may_follow(one, before, releases)):
-            return Anomaly(_in_order(before, one), one, f" while process {before.process} still held it: two holders")
-        before = one
+    for op in interruptible(operations):
+        if op.f == "release" and op.status != "fail":
+            released.setdefault(op.value, []).append(op)
+    releases = {owner: RemovalIndex.of(owner_releases) for owner, owner_releases in interruptible(released.items())}
+    previous: Operation | None = None
+    for op in interruptible(_successful_acquires(operations)):
+        if previous is not None and not (_can_follow(previous, op, releases) or _can_follow(op, previous, releases)):
+            return Anomaly(
+                _sort_by_call(previous, op), op, f" while process {previous.process} still held it: two holders"
+            )
+        previous = op
     return None
 
 
-def _may_follow(first: Operation, second: Operation, releases: dict[State, Undoings]) -> bool:
-    """Return whether the second may have acquired the lock after the first had released it. O(log n)."""
-    released = releases.get(first.value, Undoings()).first_call_after(first)
+def _can_follow(first: Operation, second: Operation, releases: dict[State, RemovalIndex]) -> bool:
+    """Return whether `second` can have acquired the lock after the owner of `first` released it. O(log n)."""
+    released = releases.get(first.value, RemovalIndex()).first_call_after(first)
     return max(first.call_rank, released) < second.return_rank
 
 
 def fenced_lock(initial: object = None) -> Model:
     """Return a lock with leases and tokens. The first token must be greater than `initial`, if that is given."""
-    start = (None, frozen_initial("fenced-lock", initial))
+    start = (None, freeze_initial("fenced-lock", initial))
     return Model(
-        "fenced-lock", start, _fenced_step, datatype="fenced-lock", operations=OPERATIONS, find_anomaly=_old_token
+        "fenced-lock",
+        start,
+        _fenced_step,
+        datatype="fenced-lock",
+        operations=OPERATIONS,
+        find_anomaly=_find_stale_token,
     )
 
 
 def _fenced_step(state: State, operation: Operation) -> State | Illegal:
-    """Step the holder and the newest token."""
+    """Step a state of (holder, newest token)."""
     assert isinstance(state, tuple)
-    (holder, newest), owner = state, NAMELESS if operation.value is None else operation.value
+    (holder, newest), owner = state, ANONYMOUS_OWNER if operation.value is None else operation.value
     if operation.f == "release":
         return (None, newest) if holder == owner else ILLEGAL
     token = reported_token(operation)
@@ -94,43 +101,43 @@ def _fenced_step(state: State, operation: Operation) -> State | Illegal:
 
 
 def reported_token(operation: Operation) -> int | None:
-    """Return the token that an `acquire` reported, if it did."""
+    """Return the fencing token that an `acquire` reported, or None."""
     known = operation.status == "ok" and not operation.echoed and type(operation.result) is int
     return operation.result if known else None
 
 
-def _old_token(operations: Sequence[Operation]) -> Anomaly | None:
-    """Return two acquisitions, the later of which did not get the greater token."""
+def _find_stale_token(operations: Sequence[Operation]) -> Anomaly | None:
+    """Find two acquisitions whose tokens are equal, or decrease in real-time order."""
     newest: Operation | None = None
     by_token: dict[int | None, Operation] = {}
-    acquired = [one for one in paced(_acquired(operations)) if reported_token(one) is not None]
-    waiting = sorted(acquired, key=lambda one: one.return_rank, reverse=True)
-    for one in paced(sorted(acquired, key=lambda one: one.call_rank)):
-        while waiting and waiting[-1].return_rank < one.call_rank:
+    acquired = [op for op in interruptible(_successful_acquires(operations)) if reported_token(op) is not None]
+    waiting = sorted(acquired, key=lambda op: op.return_rank, reverse=True)
+    for op in interruptible(sorted(acquired, key=lambda op: op.call_rank)):
+        while waiting and waiting[-1].return_rank < op.call_rank:
             returned = waiting.pop()
             newest = returned if newest is None or _is_newer(returned, newest) else newest
-        other = by_token.setdefault(reported_token(one), one)
-        other = newest if newest is not None and not _is_newer(one, newest) else other
-        if other is not one:
-            first, last = _acquired([other, one])
+        other = by_token.setdefault(reported_token(op), op)
+        other = newest if newest is not None and not _is_newer(op, newest) else other
+        if other is not op:
+            first, last = _successful_acquires([other, op])
             sentence = f", which is not greater than the {first.result} of process {first.process}"
-            return Anomaly(_in_order(first, last), last, sentence)
+            return Anomaly(_sort_by_call(first, last), last, sentence)
     return None
 
 
-def _is_newer(one: Operation, other: Operation) -> bool:
-    return bool(one.result > other.result)
+def _is_newer(op: Operation, other: Operation) -> bool:
+    return bool(op.result > other.result)
 
 
-def _acquired(operations: Iterable[Operation]) -> list[Operation]:
+def _successful_acquires(operations: Iterable[Operation]) -> list[Operation]:
     """Return the successful acquisitions in order of their returns."""
     return sorted(
-        (one for one in paced(operations) if one.f == "acquire" and one.returned), key=lambda one: one.return_rank
+        (op for op in interruptible(operations) if op.f == "acquire" and op.returned), key=lambda op: op.return_rank
     )
 
 
-def _in_order(*operations: Operation) -> tuple[Operation, ...]:
-    return tuple(sorted(operations, key=lambda one: one.call_rank))
+def _sort_by_call(*operations: Operation) -> tuple[Operation, ...]:
+    return tuple(sorted(operations, key=lambda op: op.call_rank))
 
 
 def mutex(initial: object = None) -> Model:

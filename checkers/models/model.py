@@ -1,11 +1,12 @@
-"""Models: sequential specifications that histories are judged by.
+"""Models: the sequential specifications that histories are checked against.
 
-A model is a name, an initial state and a pure `step`; `per_key` and `observes` also affect verdicts. Everything else is
-a hint: a promise about the step that makes checks faster, and that can cause a wrong verdict if it is false.
+The semantics of a model are its initial state, its pure `step` function, `per_key` and `observes`; changing any of
+these can change a verdict. The other optional fields are hints: promises about the step function that make checks
+faster. A true hint does not change a verdict, but a false one can cause a wrong verdict.
 
-A step gets values as they were recorded, with lists as tuples and sets as frozensets. It may look at `f`, `key`,
-`value`, `result`, `echoed`, `status`, `version` and `actual` of an operation, and at whether its `error` is "mismatch":
-operations that agree in these are considered the same.
+A step function receives values as they were recorded, with lists as tuples and sets as frozensets. It may read an
+operation's `f`, `key`, `value`, `result`, `echoed`, `status`, `version` and `actual`, and test whether its `error` is
+"mismatch". Operations that agree in all of these are treated as equivalent.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -30,9 +31,9 @@ class Illegal:
 
 ILLEGAL: Final = Illegal()
 Step = Callable[[Any, Operation], State | Illegal]
-"""`step(state, operation)` returns the next state, or ILLEGAL if the operation cannot take place in that state.
+"""`step(state, operation)` returns the next state, or ILLEGAL if the operation is not legal in that state.
 
-The state is Any because only the author of a step knows its states: `step(total: int, ...) -> int | Illegal`.
+The state is typed Any so that a step function can declare its own type: `step(total: int, ...) -> int | Illegal`.
 """
 
 
@@ -44,36 +45,45 @@ class NotApplicableError(ModelError):
     """The requested engine cannot decide this model or history."""
 
 
-def _has_happened_or_may_have(operation: Operation) -> bool:
+def _may_have_taken_effect(operation: Operation) -> bool:
     return operation.status != "fail"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Hints:
-    """What the author of a model promises about it. A broken promise can make a check raise or explain badly."""
+    """The optional fields of a model.
+
+    `per_key` and `observes` are semantics: they define which histories are valid. The others are hints, which the
+    author of the model promises to be true. A false hint can cause an error, a poor explanation or a wrong verdict.
+    """
 
     operations: frozenset[str] = frozenset()
-    """All names (`f`) that the model knows. An operation with another name is an error before the search starts. Empty
-    means that names are not checked."""
+    """All operation names (`f`) that the model accepts. Any other name is an error before the search starts. If the set
+    is empty, names are not checked.
+    """
 
     reads: frozenset[str] = frozenset()
-    """Names of operations that never change the state. Consequently, one that did not complete constrains nothing."""
+    """Names of operations that never change the state. An indeterminate read therefore constrains nothing."""
 
     overwrites: frozenset[str] = frozenset()
     """Names of operations that are legal in every state and lead to the same state from all of them: blind writes."""
 
     per_key: bool | None = None
-    """Each key is an independent copy of the model. A history is then linearizable if and only if the operations on
-    each key are (Herlihy and Wing's locality), and keys are checked separately. None means yes, unless the step reads
-    `operation.key`: then its state may span all keys, so the history is also checked as a whole."""
+    """Semantics, not a hint: whether each key is an independent copy of the model. If so, a history is linearizable if
+    and only if the operations on each key are (Herlihy and Wing's locality), and keys are checked separately. None
+    means True, unless the step reads `operation.key`: then its state may span all keys, so the history is also checked
+    as a whole.
+    """
 
-    observes: Callable[[Operation], bool] = _has_happened_or_may_have
-    """Returns whether an operation constrains or changes anything. The checker ignores all other operations. By
-    default, only failed operations are ignored."""
+    observes: Callable[[Operation], bool] = _may_have_taken_effect
+    """Semantics, not a hint: returns whether an operation constrains or changes the state. The checker ignores all
+    other operations. By default, only failed operations are ignored.
+    """
 
     datatype: str = ""
-    """Set by built-in models: which data type the step implements, so that engines can use their own knowledge of it.
-    It is ignored once `initial`, `step` or `observes` is a user's."""
+    """Set by built-in models: the data type that the step implements, so that specialized engines can be used. It is
+    ignored if a user replaces `initial`, `step` or `observes`.
+    """
 
     single_value: bool = False
     """The state is one value: `read` returns it, `write` sets it, and `cas` replaces it if it equals the old value."""
@@ -82,16 +92,19 @@ class Hints:
     """The state is a pair of a value and the number of updates so far, which replies carry as their `version`."""
 
     reads_change_state: bool = False
-    """Operations in `reads` may change the state after all, though one that did not complete still constrains nothing.
-    This is so where a state stands for several possibilities, some of which a read rules out."""
+    """Operations in `reads` may change the state, although an indeterminate read still constrains nothing. Use this if
+    a state stands for several possibilities and a read rules some of them out.
+    """
 
     appends: frozenset[str] = frozenset()
-    """Names of operations that append their value to a text. If there are any, the state is a text: `reads` return all
-    of it, `overwrites` replace it by their value, and only successful reads say anything about it."""
+    """Names of operations that append their value to a string. If there are any, the state is a string: `reads` return
+    all of it, `overwrites` replace it with their value, and only successful reads observe it.
+    """
 
     footprint: Callable[[Operation], Hashable] | None = None
     """Returns the part of the state that an operation reads or changes. Operations with different footprints commute.
-    Without this hint, each touches all of the state."""
+    Without this hint, every operation is assumed to access the whole state.
+    """
 
     commutes: Callable[[Operation], bool] | None = None
     """Returns whether an operation is legal in every state and commutes with all others for which this is true."""
@@ -105,15 +118,17 @@ class Hints:
     can reach, in any order and however often each takes place."""
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Returns the values that an operation is about. Connect values that share an operation: a linearizable history
-    stays linearizable without all operations on one connected group. An operation on no value, (), can always be left
-    out; one for which this is None never can."""
+    """Returns the values that an operation involves. Group the values that are connected by shared operations: a
+    linearizable history stays linearizable if all operations on one group are deleted. An operation with no values, (),
+    can always be deleted; an operation for which the result is None never can.
+    """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
         default=None, compare=False
     )
-    """Given all relevant operations, returns an order in which they probably took place, without unfinished ones that
-    did not, or None. It is replayed before it counts."""
+    """Given all relevant operations, returns a probable linearization, or None. It omits the indeterminate operations
+    that did not take effect. The checker replays the order before it accepts it.
+    """
 
     projections: "Projections | None" = None
     """Simpler models of parts of the state. If a history is linearizable, so is its projection to each part."""
@@ -122,12 +137,14 @@ class Hints:
     """A weaker model under which every subset of a linearizable history is linearizable."""
 
     relaxed: "Model | None" = field(default=None, compare=False)
-    """A weaker model in which an update does not depend on the state that it replaces. What it rejects, this model
-    rejects too."""
+    """A weaker model in which an update does not depend on the state that it replaces. Every history that the weaker
+    model rejects, this model rejects too.
+    """
 
     find_anomaly: Callable[[Sequence[Operation]], "Anomaly | None"] | None = field(default=None, compare=False)
-    """Returns a few operations that contradict each other, found by rules rather than search, or None. There need not
-    be a rule for every contradiction, but what a rule names has no linearization."""
+    """Returns a few operations that contradict each other, found by rules rather than search, or None. It may miss
+    contradictions, but the operations that it returns must not be linearizable.
+    """
 
 
 @dataclass(frozen=True)
@@ -140,26 +157,28 @@ class Model(Hints):
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
     """Set by `projected`: the name of the projection, in a tuple."""
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
-    """The model as it was first made. `dataclasses.replace` passes it on, along with hints that may no longer fit."""
+    """The model as first constructed. `dataclasses.replace` copies this field, which lets `validation` detect inherited
+    hints that may not hold for the modified model.
+    """
 
     def __post_init__(self) -> None:
         """Raise ModelError for a malformed field. Names may be given in any collection."""
         if not isinstance(self.name, str):
             raise ModelError(f"model {self.name!r}: the name must be a string, not {self.name!r}")
         for field_name in ("operations", "reads", "overwrites", "appends"):
-            object.__setattr__(self, field_name, names_of(self.name, field_name, getattr(self, field_name)))
+            object.__setattr__(self, field_name, validate_names(self.name, field_name, getattr(self, field_name)))
         for field_name in ("per_key", "reads_change_state", "single_value", "versioned"):
-            given = getattr(self, field_name)
-            if not isinstance(given, bool) and (given is not None or field_name != "per_key"):
-                raise ModelError(f"model {self.name}: `{field_name}` must be True or False, not {given!r}")
-        for field_name in FUNCTIONS:
-            given = getattr(self, field_name)
-            if not callable(given) and (given is not None or field_name in ("step", "observes")):
-                raise ModelError(f"model {self.name}: `{field_name}` must be a function, not {given!r}")
-        for field_name, kind in (("with_gaps", Model), ("relaxed", Model), ("projections", Projections)):
-            given = getattr(self, field_name)
-            if given is not None and not isinstance(given, kind):
-                raise ModelError(f"model {self.name}: `{field_name}` must be a {kind.__name__}, not {given!r}")
+            value = getattr(self, field_name)
+            if not isinstance(value, bool) and (value is not None or field_name != "per_key"):
+                raise ModelError(f"model {self.name}: `{field_name}` must be True or False, not {value!r}")
+        for field_name in FUNCTION_FIELDS:
+            value = getattr(self, field_name)
+            if not callable(value) and (value is not None or field_name in ("step", "observes")):
+                raise ModelError(f"model {self.name}: `{field_name}` must be a function, not {value!r}")
+        for field_name, expected_type in (("with_gaps", Model), ("relaxed", Model), ("projections", Projections)):
+            value = getattr(self, field_name)
+            if value is not None and not isinstance(value, expected_type):
+                raise ModelError(f"model {self.name}: `{field_name}` must be a {expected_type.__name__}, not {value!r}")
         if self._original is None:
             object.__setattr__(self, "_original", copy(self))
 
@@ -184,7 +203,7 @@ class Model(Hints):
         return self.observes(operation) and not (operation.status == "info" and operation.f in self.reads)
 
     def projected(self, name: Hashable) -> "Model":
-        """Return the model of one projection, which takes the operations of this model."""
+        """Return the model of the projection `name`, adapted to accept the operations of this model."""
         assert self.projections is not None, "only models with projections are projected"
         project, simpler = self.projections.project, self.projections.model(name)
 
@@ -208,29 +227,29 @@ RENAMED: Final = {
     "possible": "satisfiable",
     "touches": "values_of",
 }
-"""The names that hints had in the first release. They still work."""
+"""Deprecated hint names from the first release, and their replacements."""
 
 
 def _warn_of_old_name(name: str) -> None:
     warn(f"`{name}` of Model is now called `{RENAMED[name]}`", DeprecationWarning, stacklevel=3)
 
 
-def _accept_old_names(made: Callable[..., None]) -> Callable[..., None]:
-    """Return the constructor of Model, such that it also takes hints by their old names."""
+def _accept_old_names(original_init: Callable[..., None]) -> Callable[..., None]:
+    """Wrap `Model.__init__` so that it also accepts the deprecated hint names."""
 
-    @wraps(made)
-    def init(self: Model, *arguments: object, **given: object) -> None:
-        for name in RENAMED.keys() & given.keys():
+    @wraps(original_init)
+    def init(self: Model, *arguments: object, **keywords: object) -> None:
+        for name in RENAMED.keys() & keywords.keys():
             _warn_of_old_name(name)
-            given.setdefault(RENAMED[name], given.pop(name))
-        made(self, *arguments, **given)
+            keywords.setdefault(RENAMED[name], keywords.pop(name))
+        original_init(self, *arguments, **keywords)
 
     return init
 
 
 Model.__init__ = _accept_old_names(Model.__init__)  # type: ignore[method-assign]
 
-FUNCTIONS = (
+FUNCTION_FIELDS = (
     *("step", "observes", "footprint", "commutes", "normalizer", "satisfiable", "values_of"),
     *("likely_order", "find_anomaly"),
 )
@@ -239,9 +258,9 @@ FUNCTIONS = (
 class Projections(NamedTuple):
     """Named parts of a state, each with a simpler model.
 
-    names: returns the parts that an operation says something about.
-    model: returns the model of a part.
-    project: returns an operation as the model of a part knows it, or None if it does not concern that part.
+    - names: returns the parts that an operation reads or changes.
+    - model: returns the model of a part.
+    - project: translates an operation for the model of a part, or returns None if it does not involve that part.
     """
 
     names: Callable[[Operation], Iterable[Hashable]]
@@ -250,11 +269,12 @@ class Projections(NamedTuple):
 
 
 class Anomaly(NamedTuple):
-    """A few operations that contradict each other, the one that completes the contradiction, and an explanation.
+    """A few operations that contradict each other, with an explanation.
 
-    The sentence continues `process 3 read 2`, if it begins with a space or a comma: ` after process 1 wrote 5`.
-    `projection` names the part of the state that the contradiction is about, in a tuple, unless it is the whole state.
-    `relaxed` says that the `relaxed` model already rejects the operations.
+    `core` holds the operations, and `blocked` is the one that completes the contradiction. If `sentence` begins with a
+    space or a comma, it continues a description of `blocked`: `process 3 read 2` + ` after process 1 wrote 5`.
+    `projection` is a 1-tuple with the name of the part of the state concerned, or empty for the whole state. `relaxed`
+    is true if even the `relaxed` model rejects the operations.
     """
 
     core: tuple[Operation, ...]
@@ -264,28 +284,28 @@ class Anomaly(NamedTuple):
     relaxed: bool = False
 
     def judge(self, model: Model) -> Model:
-        """Return the model that rejects the core by itself."""
-        judge = model.projected(self.projection[0]) if self.projection else model
-        return judge.relaxed or judge if self.relaxed else judge
+        """Return the variant of `model` that rejects `core` without any other operations."""
+        rejecting = model.projected(self.projection[0]) if self.projection else model
+        return rejecting.relaxed or rejecting if self.relaxed else rejecting
 
 
-def names_of(model: str, field_name: str, given: object) -> frozenset[str]:
+def validate_names(model: str, field_name: str, value: object) -> frozenset[str]:
     """Return the operation names in a field of a model. Raises ModelError unless it is a collection of strings."""
-    if isinstance(given, str):
+    if isinstance(value, str):
         raise ModelError(
-            f"model {model}: `{field_name}` must be a set of names, not the string {given!r}; use {{{given!r}}}"
+            f"model {model}: `{field_name}` must be a set of names, not the string {value!r}; use {{{value!r}}}"
         )
-    if isinstance(given, Mapping) or not isinstance(given, Iterable):
-        raise ModelError(f"model {model}: `{field_name}` must be a set of names, not {given!r}")
-    names = list(given)
-    odd = next((name for name in names if not isinstance(name, str)), None)
-    if odd is not None:
-        raise ModelError(f"model {model}: `{field_name}` must be a set of names, but contains {odd!r}")
+    if isinstance(value, Mapping) or not isinstance(value, Iterable):
+        raise ModelError(f"model {model}: `{field_name}` must be a set of names, not {value!r}")
+    names = list(value)
+    non_string = next((name for name in names if not isinstance(name, str)), None)
+    if non_string is not None:
+        raise ModelError(f"model {model}: `{field_name}` must be a set of names, but contains {non_string!r}")
     return frozenset(names)
 
 
-def frozen_initial(name: str, value: object) -> State:
-    """Return an initial value in the form that values in histories have. Raises ModelError."""
+def freeze_initial(name: str, value: object) -> State:
+    """Freeze an initial value as the values of a history are frozen. Raises ModelError."""
     try:
         initial: State = freeze(value)
     except NotAValueError as error:

@@ -1,9 +1,10 @@
-"""Several registers that are read and written together: `read` and `write` of some of them, `txn` of both in order.
+"""Several registers that are accessed atomically: `read` and `write` of any subset, and `txn`, which mixes both.
 
-A transaction is a list of [r, name, value] and [w, name, value], or with `read` and `write` spelled out, as in Knossos
-and Jepsen. It takes place atomically, and a read sees what the same transaction wrote before it. The values that a
-successful transaction read are in its result, where null is a value: that of a register that holds null or was never
-written. Reads constrain nothing in an invocation, in a transaction that may have happened, and in one without a result.
+A transaction is a list of micro-operations [r, name, value] and [w, name, value], where `read` and `write` may be
+spelled out, as in Knossos and Jepsen. It is atomic, and a read sees earlier writes of the same transaction. The result
+of a successful transaction holds the values that it read. There, null is a value: that of a register that holds null or
+was never written. Reads constrain nothing in an invocation, in an indeterminate transaction, or in a transaction
+without a result.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -12,14 +13,14 @@ from typing import Final, NamedTuple, TypeGuard
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, Projections, State, frozen_initial
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, Projections, State, freeze_initial
 from splitbrain.checkers.models.registers import cas_register
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_cells
+from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
 
-Possible = Callable[[Operation], bool]
-Views = dict[State, tuple[State | UnsetType, State | UnsetType]]
+Predicate = Callable[[Operation], bool]
+Effects = dict[State, tuple[State | UnsetType, State | UnsetType]]
 MIN_CACHED_REGISTERS = 16
 READS = frozenset({"r", "read"})
 WRITES = frozenset({"w", "write"})
@@ -33,10 +34,10 @@ class Contradiction:
 
 
 CONTRADICTION: Final = Contradiction()
-"""What a transaction saw of a register if it read two values without writing in between. It equals no value."""
+"""The observed value of a register from which a transaction read inconsistent values. It equals no value."""
 
 
-class Step(NamedTuple):
+class MicroOp(NamedTuple):
     """A read or a write in a transaction. The value is UNSET for a read whose result is not known."""
 
     writes: bool
@@ -47,14 +48,14 @@ class Step(NamedTuple):
 def multi_register(initial: object = None) -> Model:
     """Return several registers: `read` and `write` of [[name, value], ...], `txn` of [[r or w, name, value], ...].
 
-    A read names the registers that it looked at. A register that was never written holds null, or what `initial` says.
-    A map of names to values can be used instead of a list of pairs, there and in reads and writes.
+    The result of a read lists the registers that it read. A register that was never written holds its value in
+    `initial`, or null. `initial`, reads and writes may use a map of names to values instead of a list of pairs.
     """
     pairs = [*initial.items()] if isinstance(initial, Mapping) else [] if initial is None else initial
-    found = frozen_initial("multi-register", pairs)
-    if not are_pairs(found):
+    frozen = freeze_initial("multi-register", pairs)
+    if not are_pairs(frozen):
         raise ModelError(f"model multi-register: the initial value must be a map of names to values, not {initial!r}")
-    start = frozenset(_pairs(found))
+    start = frozenset(_pairs(frozen))
     return Model(
         "multi-register",
         start,
@@ -62,9 +63,9 @@ def multi_register(initial: object = None) -> Model:
         datatype="multi-register",
         operations=frozenset({"read", "write", "txn"}),
         reads=frozenset({"read"}),
-        satisfiable=_written_before(start),
-        projections=_of_registers(start),
-        find_anomaly=stale_cells(_cell_access, dict(start).get, frozenset({"write", "txn"}), projected=True),
+        satisfiable=_make_satisfiable(start),
+        projections=_register_projections(start),
+        find_anomaly=stale_read_finder(_cell_access, dict(start).get, frozenset({"write", "txn"}), projected=True),
     )
 
 
@@ -77,17 +78,17 @@ def are_pairs(value: object) -> TypeGuard[tuple[tuple[State, State], ...] | Mapp
 
 def is_transaction(value: object) -> TypeGuard[tuple[tuple[State, ...], ...]]:
     """Return whether the value is a list of reads and writes."""
-    return isinstance(value, tuple) and all(_is_step(step) for step in value)
+    return isinstance(value, tuple) and all(_is_micro_op(step) for step in value)
 
 
-def _is_step(step: object) -> bool:
+def _is_micro_op(step: object) -> bool:
     if not isinstance(step, tuple) or len(step) not in (2, 3):
         return False
-    spelled = _spelled(step[0])
+    spelled = _action_name(step[0])
     return spelled in READS or (spelled in WRITES and len(step) == 3)
 
 
-def _spelled(name: object) -> str:
+def _action_name(name: object) -> str:
     return str(name).removeprefix(":")
 
 
@@ -95,150 +96,162 @@ def _pairs(value: tuple[tuple[State, State], ...] | Mapping[State, State]) -> Se
     return [*value.items()] if isinstance(value, Mapping) else value
 
 
-def without_null(step: object) -> object:
-    """Return a read in a transaction without its result if that is null, so that it constrains nothing."""
-    if isinstance(step, list) and len(step) == 3 and step[2] is None and _spelled(step[0]) in READS:
+def strip_null_read(step: object) -> object:
+    """Drop the result of a read micro-operation if it is null, so that the read constrains nothing."""
+    if isinstance(step, list) and len(step) == 3 and step[2] is None and _action_name(step[0]) in READS:
         return step[:2]
     return step
 
 
-def steps(operation: Operation) -> list[Step]:
-    """Return what the operation did, as far as it is known. Raises ModelError for a malformed value."""
+def parse_micro_ops(operation: Operation) -> list[MicroOp]:
+    """Return the operation's reads and writes, as far as they are known. Raises ModelError for a malformed value."""
     if operation.f == "txn":
-        return _steps_of_transaction(operation)
+        return _transaction_micro_ops(operation)
     writes = operation.f == "write"
     if not writes and operation.status != "ok":
         return []
     value = operation.value if writes else operation.result
     if not are_pairs(value):
         raise ModelError(f"expected [[name, value], ...], not {value!r}")
-    return [Step(writes, name, held) for name, held in _pairs(value)]
+    return [MicroOp(writes, name, register_value) for name, register_value in _pairs(value)]
 
 
-def _steps_of_transaction(operation: Operation) -> list[Step]:
+def _transaction_micro_ops(operation: Operation) -> list[MicroOp]:
     reported = operation.status == "ok" and operation.result is not None
-    called = _parsed(operation.value, reported=False)
+    called = _parse_transaction(operation.value, reported=False)
     if not reported:
         return called
-    found = _parsed(operation.result, reported=True)
-    asked, done = ([(one.name, one.value) for one in some if one.writes] for some in (called, found))
-    if asked != done:
-        raise ModelError(f"its invocation writes {asked!r}, but its result says {done!r}; they must agree")
-    return found
+    completed = _parse_transaction(operation.result, reported=True)
+    invoked_writes, completed_writes = (
+        [(step.name, step.value) for step in micro_ops if step.writes] for micro_ops in (called, completed)
+    )
+    if invoked_writes != completed_writes:
+        raise ModelError(
+            f"its invocation writes {invoked_writes!r}, but its result says {completed_writes!r}; they must agree"
+        )
+    return completed
 
 
-def _parsed(value: object, reported: bool) -> list[Step]:
+def _parse_transaction(value: object, reported: bool) -> list[MicroOp]:
+    """Parse the value of a `txn`. Reads keep their results only if `reported`. Raises ModelError."""
     if not is_transaction(value):
         raise ModelError(f"a txn must be [[r, name, value], [w, name, value], ...], not {value!r}")
     return [
-        Step(writes, step[1], step[2] if writes or (reported and len(step) == 3) else UNSET)
+        MicroOp(writes, step[1], step[2] if writes or (reported and len(step) == 3) else UNSET)
         for step in value
-        for writes in [_spelled(step[0]) in WRITES]
+        for writes in [_action_name(step[0]) in WRITES]
     ]
 
 
 def _step(state: State, operation: Operation) -> State | Illegal:
     assert isinstance(state, frozenset)
-    held = dict(state)
-    return frozenset(held.items()) if applied(operation, held) else ILLEGAL
+    values = dict(state)
+    return frozenset(values.items()) if apply_micro_ops(operation, values) else ILLEGAL
 
 
-def applied(operation: Operation, held: dict[State, State]) -> bool:
+def apply_micro_ops(operation: Operation, values: dict[State, State]) -> bool:
     """Apply the operation to the registers, and return whether it is legal."""
-    for writes, name, value in steps(operation):
+    for writes, name, value in parse_micro_ops(operation):
         if writes:
-            held[name] = value
-        elif value is not UNSET and held.get(name) != value:
+            values[name] = value
+        elif value is not UNSET and values.get(name) != value:
             return False
     return True
 
 
-def registers(operations: Iterable[Operation]) -> set[State]:
+def register_names(operations: Iterable[Operation]) -> set[State]:
     """Return the names of all registers that the operations use."""
-    return {step.name for operation in operations for step in _known(operation)}
+    return {step.name for operation in operations for step in _micro_ops_or_empty(operation)}
 
 
-def _written_before(initial: frozenset[tuple[State, State]]) -> Callable[[Iterable[Operation]], Possible]:
+def _make_satisfiable(initial: frozenset[tuple[State, State]]) -> Callable[[Iterable[Operation]], Predicate]:
     """Return `satisfiable`: every value that was read was there initially, or was written to that register."""
 
-    def possible(operations: Iterable[Operation]) -> Possible:
-        first = dict(initial)
-        written = {(one.name, one.value) for operation in paced(operations) for one in _known(operation) if one.writes}
+    def satisfiable(operations: Iterable[Operation]) -> Predicate:
+        initial_values = dict(initial)
+        written = {
+            (step.name, step.value)
+            for operation in interruptible(operations)
+            for step in _micro_ops_or_empty(operation)
+            if step.writes
+        }
 
-        def fits(operation: Operation) -> bool:
-            for name, (found, _) in _views(operation).items():
-                if found is CONTRADICTION or not (
-                    found is UNSET or (name, found) in written or first.get(name) == found
+        def is_possible(operation: Operation) -> bool:
+            for name, (before, _) in _effects(operation).items():
+                if before is CONTRADICTION or not (
+                    before is UNSET or (name, before) in written or initial_values.get(name) == before
                 ):
                     return False
             return True
 
-        return fits
+        return is_possible
 
-    return possible
+    return satisfiable
 
 
-def _of_registers(initial: frozenset[tuple[State, State]]) -> Projections:
+def _register_projections(initial: frozenset[tuple[State, State]]) -> Projections:
     """Return the projections: each register is a cas register."""
-    first = dict(initial)
-    wide: dict[int, tuple[Operation, Views]] = {}  # by call; each of their many registers asks for all of them
+    initial_values = dict(initial)
+    cache: dict[int, tuple[Operation, Effects]] = {}  # by call rank; a wide operation is projected once per register
 
-    def views_of(operation: Operation) -> Views:
-        cached = wide.get(operation.call_rank)
+    def cached_effects(operation: Operation) -> Effects:
+        cached = cache.get(operation.call_rank)
         if cached is not None and cached[0] is operation:
             return cached[1]
-        views = _views(operation)
-        if len(views) >= MIN_CACHED_REGISTERS:
-            wide[operation.call_rank] = operation, views
-        return views
+        effects = _effects(operation)
+        if len(effects) >= MIN_CACHED_REGISTERS:
+            cache[operation.call_rank] = operation, effects
+        return effects
 
     def project(name: Hashable, operation: Operation) -> Operation | None:
-        view = views_of(operation).get(name)
-        if view is None:
+        effect = cached_effects(operation).get(name)
+        if effect is None:
             return None
-        found, left = view
-        if left is UNSET:
-            return replace(operation, f="read", value=None, result=found)
-        if found is UNSET:
-            return replace(operation, f="write", value=left, result=left)
-        return replace(operation, f="cas", value=(found, left), result=(found, left))
+        before, after = effect
+        if after is UNSET:
+            return replace(operation, f="read", value=None, result=before)
+        if before is UNSET:
+            return replace(operation, f="write", value=after, result=after)
+        return replace(operation, f="cas", value=(before, after), result=(before, after))
 
-    return Projections(names=_views, model=lambda name: cas_register(first.get(name)), project=project)
+    return Projections(names=_effects, model=lambda name: cas_register(initial_values.get(name)), project=project)
 
 
-def _views(operation: Operation) -> Views:
-    """Return, for each register, the value that the operation found there and the one that it left, or UNSET."""
-    views: Views = {}
-    for writes, name, value in _known(operation):
-        found, left = views.get(name, (UNSET, UNSET))
+def _effects(operation: Operation) -> Effects:
+    """Return, for each register, the value that the operation observed and the value that it wrote, or UNSET."""
+    effects: Effects = {}
+    for writes, name, value in _micro_ops_or_empty(operation):
+        before, after = effects.get(name, (UNSET, UNSET))
         if writes:
-            views[name] = found, value
-        elif value is not UNSET and left is UNSET:
-            views[name] = value if found in (UNSET, value) else CONTRADICTION, left
-        elif value not in (UNSET, left):
-            views[name] = CONTRADICTION, left
-    return views
+            effects[name] = before, value
+        elif value is not UNSET and after is UNSET:
+            effects[name] = value if before in (UNSET, value) else CONTRADICTION, after
+        elif value not in (UNSET, after):
+            effects[name] = CONTRADICTION, after
+    return effects
 
 
 def _cell_access(operation: Operation) -> tuple[list[Update], list[Observation]]:
     """Return what the operation wrote to each register, and what it observed there if it returned."""
     if operation.status == "fail":
         return [], []
-    views = _views(operation)
-    updates = [Update(name, left, operation) for name, (_, left) in views.items() if not isinstance(left, UnsetType)]
+    effects = _effects(operation)
+    updates = [
+        Update(name, after, operation) for name, (_, after) in effects.items() if not isinstance(after, UnsetType)
+    ]
     if not operation.returned:
         return updates, []
     observations = [
-        Observation(name, found, operation)
-        for name, (found, _) in views.items()
-        if not isinstance(found, UnsetType | Contradiction)
+        Observation(name, before, operation)
+        for name, (before, _) in effects.items()
+        if not isinstance(before, UnsetType | Contradiction)
     ]
     return updates, observations
 
 
-def _known(operation: Operation) -> list[Step]:
-    """Return the steps, or none if the model would reject the value."""
+def _micro_ops_or_empty(operation: Operation) -> list[MicroOp]:
+    """Return the micro-operations, or an empty list if the operation's value is malformed."""
     try:
-        return steps(operation)
+        return parse_micro_ops(operation)
     except ModelError:
         return []

@@ -1,6 +1,6 @@
-"""Replies in the terms of built-in models: `false` from an update, null from a `get`, tokens, and more.
+"""Normalize replies for the built-in models: `false` from an update, null from a `get`, fencing tokens, and more.
 
-Clients say in several ways that an update did nothing, and that a key is missing. Models of the user's own get all
+Clients have several ways to report that an update had no effect, or that a key is missing. Custom models receive all
 replies as they were recorded.
 """
 
@@ -12,207 +12,217 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import between_passes, paced
+from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.arrays import gathered, where
+from splitbrain.checkers.history.columnar.arrays import gather, indexes_where
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import INVOKE, OK, TYPE_BITS
-from splitbrain.checkers.history.columnar.operations import RecordedOperations, outlined
-from splitbrain.checkers.history.columnar.value_table import NOTHING
-from splitbrain.checkers.history.display import UPDATES, shown
+from splitbrain.checkers.history.columnar.operations import RecordedOperations, iter_outlines
+from splitbrain.checkers.history.columnar.value_table import NONE_CODE
+from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean
 from splitbrain.checkers.models.model import Model, ModelError
-from splitbrain.checkers.models.queue_drain import DRAIN, as_dequeues
+from splitbrain.checkers.models.queue_drain import DRAIN, expand_drains
 
 CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
-"""Operations that clients expect to fail. If some answer true, others may answer null; if some answer 1, others 0."""
-ANSWERED: Final = UPDATES | CONDITIONAL | {"transfer"}
-"""Operations that may answer `false` if they did nothing."""
-MISSING_TEXT: Final = ""
+"""Operations that clients expect to fail. Null is a refusal if others return true, and 0 if others return 1."""
+REFUSABLE: Final = UPDATES | CONDITIONAL | {"transfer"}
+"""Operations that may return `false` to report that they had no effect."""
+MISSING_STRING: Final = ""
 DELETES: Final = frozenset({"delete", "del", "remove"})
-TOKEN, LIKE_A_TOKEN = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
-REFUSAL = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
+TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
+REFUSAL_PATTERN = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
 
 
-def translated(history: History, model: Model) -> History:
-    """Return the history as the built-in model expects it, the same one if nothing has to be translated. O(n).
+def normalize_history(history: History, model: Model) -> History:
+    """Return the history in the form that the built-in model expects; the same object if nothing changes. O(n).
 
-    An update that answered `false` did nothing: it failed, a cas because the value was another one. That is not so if
-    booleans are also written, since some clients return the previous value.
+    An update that returned `false` had no effect, so it is marked as failed, and a cas as a mismatch. This does not
+    apply if booleans are also written, since some clients return the previous value.
 
-    In the model `kv`, a key without a value reads as "", also if the system says null. `delete` writes
-    that, or null to a register. Raises ModelError for a fencing token or a `drain` that cannot be read.
+    In the `kv` model, a missing key reads as "", even if the system returns null. `delete` writes "" there, and null to
+    a register. Raises ModelError for a fencing token or a `drain` that cannot be parsed.
     """
-    unknown = _names(history) - model.operations
+    unknown = _operation_names(history) - model.operations
     if unknown & DELETES and model.operations & {"put", "write"} and "txn" not in model.operations:
         f = "put" if "put" in model.operations else "write"
-        history = _with(history, [_as_write(one, f) if one.f in DELETES else one for one in history])
+        history = _replace_operations(history, [_as_write(op, f) if op.f in DELETES else op for op in history])
     operations = history.operations
-    if _may_need_it(operations, model):
-        found = _without_refusals(list(operations), model)
-        history = _with(history, _without_nulls(found) if "get" in model.operations else found)
-    if model.datatype == "fenced-lock" and any(map(_hides_token, outlined(history.operations))):
-        history = _with(history, [_with_token(one, history) if _hides_token(one) else one for one in history])
+    if _may_need_normalizing(operations, model):
+        normalized = _mark_refusals_failed(list(operations), model)
+        history = _replace_operations(history, _replace_nulls(normalized) if "get" in model.operations else normalized)
+    if model.datatype == "fenced-lock" and any(map(_needs_token_parsing, iter_outlines(history.operations))):
+        history = _replace_operations(
+            history, [_normalize_token(op, history) if _needs_token_parsing(op) else op for op in history]
+        )
     if DRAIN in unknown and "dequeue" in model.operations:
-        history = as_dequeues(history, _size(model.initial))
+        history = expand_drains(history, _size_upper_bound(model.initial))
     return history
 
 
-def _names(history: History) -> set[str]:
+def _operation_names(history: History) -> set[str]:
     return set(map(attrgetter("f"), history.columns.examples))
 
 
-def _size(state: object) -> int:
-    """Return at least the number of values in the state of any kind of queue."""
-    return max(1, sum(map(_size, state))) if isinstance(state, tuple | frozenset) else 1
+def _size_upper_bound(state: object) -> int:
+    """Return an upper bound on the number of values in the state of any kind of queue."""
+    return max(1, sum(map(_size_upper_bound, state))) if isinstance(state, tuple | frozenset) else 1
 
 
 def _as_write(delete: Operation, f: str) -> Operation:
-    """Return a delete as a write. One that answered `false` did nothing."""
+    """Convert a delete to a write of null called `f`. A delete that returned `false` becomes a failure."""
     if delete.status == "ok" and delete.result == FALSE:
         delete = replace(delete, status="fail", error="refused")
     return replace(delete, f=f, value=None, result=None, echoed=False, recorded_as="delete")
 
 
-def token_of(reply: object) -> int | None:
-    """Return the fencing token in a reply: a number, its digits, or the only one in a list or so named in a map."""
+def parse_token(reply: object) -> int | None:
+    """Return the fencing token in a reply, or None.
+
+    The token is an integer, a string of digits, the only such element of a list, or a suitably named field of a map.
+    """
     if isinstance(reply, str | bytes):
         return int(reply) if reply.isascii() and reply.isdigit() and len(reply) < 100 else None
     if isinstance(reply, Mapping):
-        named = [value for name, value in reply.items() if re.search(TOKEN, str(name))]
-        reply = tuple(named or (value for name, value in reply.items() if re.search(LIKE_A_TOKEN, str(name))))
+        named = [value for name, value in reply.items() if re.search(TOKEN_FIELD, str(name))]
+        reply = tuple(named or (value for name, value in reply.items() if re.search(TOKEN_LIKE_FIELD, str(name))))
     if isinstance(reply, tuple):
-        tokens = [token for token in map(token_of, reply) if token is not None]
+        tokens = [token for token in map(parse_token, reply) if token is not None]
         return tokens[0] if len(tokens) == 1 else None
     return reply if type(reply) is int else None
 
 
-def _hides_token(one: Operation) -> bool:
-    """Return whether the reply to an `acquire` says more than that it succeeded, but is no number."""
-    if one.f != "acquire" or one.status != "ok":
+def _needs_token_parsing(op: Operation) -> bool:
+    """Return whether a successful `acquire` carries its token in any form other than an integer result."""
+    if op.f != "acquire" or op.status != "ok":
         return False
-    return one.version is not None if _says_nothing(one) else type(one.result) is not int
+    return op.version is not None if _is_bare_acknowledgement(op) else type(op.result) is not int
 
 
-def _says_nothing(one: Operation) -> bool:
-    return (
-        one.result is None
-        or one.result == TRUE
-        or one.echoed
-        or (one.result == one.value and type(one.result) is not int)
-    )
+def _is_bare_acknowledgement(op: Operation) -> bool:
+    """Return whether the result only signals success: null, true, or an echo of the argument."""
+    return op.result is None or op.result == TRUE or op.echoed or (op.result == op.value and type(op.result) is not int)
 
 
-def _with_token(one: Operation, history: History) -> Operation:
-    token = one.version if _says_nothing(one) else token_of(one.result)
+def _normalize_token(op: Operation, history: History) -> Operation:
+    """Return the `acquire` with its fencing token as its result. Raises ModelError if there is no token."""
+    token = op.version if _is_bare_acknowledgement(op) else parse_token(op.result)
     if token is None:
         expected = 'expected a fencing token such as 34, "34" or {"token": 34}; the model `lock` needs none'
-        raise ModelError(f"{history.where(one)}: acquire returned {shown(one.result)}; {expected}")
-    return replace(one, result=token, echoed=False)
+        raise ModelError(f"{history.where(op)}: acquire returned {format_value(op.result)}; {expected}")
+    return replace(op, result=token, echoed=False)
 
 
-def _with(history: History, found: Sequence[Operation]) -> History:
-    """Return the history with these operations in place of its own."""
-    if all(new is old for new, old in zip(found, history.operations, strict=True)):
+def _replace_operations(history: History, operations: Sequence[Operation]) -> History:
+    """Return a copy of the history with these operations, or the history itself if none of them differs."""
+    if all(new is old for new, old in zip(operations, history.operations, strict=True)):
         return history
-    columns = Columns(found, history.columns.keys, history.columns.key, history.columns.events)
-    return History(found, history.source, columns, history.note)
+    columns = Columns(operations, history.columns.keys, history.columns.key, history.columns.events)
+    return History(operations, history.source, columns, history.note)
 
 
-def _without_nulls(operations: Iterable[Operation]) -> list[Operation]:
-    """Return the operations with "" for every null that was put or got."""
+def _replace_nulls(operations: Iterable[Operation]) -> list[Operation]:
+    """Replace null with "" in the arguments of puts and the results of gets."""
     return [
-        replace(one, result=MISSING_TEXT)
-        if one.f == "get" and one.status == "ok" and one.result is None
-        else replace(one, value=MISSING_TEXT)
-        if one.f == "put" and one.value is None
-        else one
-        for one in paced(operations)
+        replace(op, result=MISSING_STRING)
+        if op.f == "get" and op.status == "ok" and op.result is None
+        else replace(op, value=MISSING_STRING)
+        if op.f == "put" and op.value is None
+        else op
+        for op in interruptible(operations)
     ]
 
 
-def _without_refusals(operations: Sequence[Operation], model: Model) -> list[Operation]:
-    """Return the operations with those as failed that answered that they did nothing."""
-    answered = [one for one in operations if one.f in ANSWERED]
+def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list[Operation]:
+    """Mark as failed every update whose reply says that it had no effect."""
+    updates = [op for op in operations if op.f in REFUSABLE]
     replies: dict[str, set[object]] = {}
-    for one in paced(answered):
-        if one.status == "ok":
-            replies.setdefault(one.f, set()).add(one.result)
-    writes_booleans = any(_has_boolean(one.value) for one in paced(answered))
-    refusals = {f: _refusals(f, said, writes_booleans, model) for f, said in replies.items()}
+    for op in interruptible(updates):
+        if op.status == "ok":
+            replies.setdefault(op.f, set()).add(op.result)
+    writes_booleans = any(_has_boolean(op.value) for op in interruptible(updates))
+    refusals = {f: _refusal_replies(f, results, writes_booleans, model) for f, results in replies.items()}
     return [
-        replace(one, status="fail", error="mismatch" if one.f == "cas" else "refused")
-        if one.status == "ok" and one.f in refusals and one.result in refusals[one.f]
-        else one
-        for one in paced(operations)
+        replace(op, status="fail", error="mismatch" if op.f == "cas" else "refused")
+        if op.status == "ok" and op.f in refusals and op.result in refusals[op.f]
+        else op
+        for op in interruptible(operations)
     ]
 
 
-def _refusals(f: str, replies: Collection[object], writes_booleans: bool, model: Model) -> frozenset[object]:
-    """Return which of the replies to operations of that name say that nothing was done."""
-    found: list[object] = [] if writes_booleans else [FALSE]
+def _refusal_replies(f: str, replies: Collection[object], writes_booleans: bool, model: Model) -> frozenset[object]:
+    """Return the replies to operation `f` that mean that it had no effect."""
+    refusals: list[object] = [] if writes_booleans else [FALSE]
     if f in CONDITIONAL and TRUE in replies:
-        found.append(None)
+        refusals.append(None)
     numbers = {reply for reply in replies if type(reply) is int}
     affirmed = TRUE in replies or 1 in numbers
-    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":  # its tokens
-        found.append(0)
-    return frozenset(found)
+    # where 0 and 1 are tokens
+    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":
+        refusals.append(0)
+    return frozenset(refusals)
 
 
-def refusals_in(history: History) -> Callable[[Operation], bool]:
-    """Return a function that says whether an update that counts as a success may have answered that it did nothing."""
+def refusal_detector(history: History) -> Callable[[Operation], bool]:
+    """Return a predicate for updates that are recorded as successful, but whose reply looks like a refusal."""
 
     @cache
-    def says_ok(f: str) -> bool:
-        return any(one.f == f and one.result == "OK" for one in history)
+    def ever_returns_ok(f: str) -> bool:
+        return any(op.f == f and op.result == "OK" for op in history)
 
-    def may_be_refusal(one: Operation) -> bool:
-        said = one.result
-        if one.status != "ok" or one.f not in ANSWERED or one.echoed or type(said) is Boolean:
+    def may_be_refusal(op: Operation) -> bool:
+        reply = op.result
+        if op.status != "ok" or op.f not in REFUSABLE or op.echoed or type(reply) is Boolean:
             return False
-        if said is None:  # as Redis refuses
-            return one.f in CONDITIONAL and says_ok(one.f)
-        parts = said.values() if isinstance(said, Mapping) else said if isinstance(said, tuple) else (said,)
-        arguments = one.value if isinstance(one.value, tuple) else (one.value,)
-        return any(part not in arguments and re.fullmatch(REFUSAL, str(part)) for part in parts)
+        if reply is None:  # Redis returns null for a refusal
+            return op.f in CONDITIONAL and ever_returns_ok(op.f)
+        parts = reply.values() if isinstance(reply, Mapping) else reply if isinstance(reply, tuple) else (reply,)
+        arguments = op.value if isinstance(op.value, tuple) else (op.value,)
+        return any(part not in arguments and re.fullmatch(REFUSAL_PATTERN, str(part)) for part in parts)
 
     return may_be_refusal
 
 
 def _has_boolean(value: object) -> bool:
-    return type(value) is Boolean or (isinstance(value, tuple) and any(type(one) is Boolean for one in value))
+    return type(value) is Boolean or (isinstance(value, tuple) and any(type(item) is Boolean for item in value))
 
 
-def _may_need_it(operations: Sequence[Operation], model: Model) -> bool:
-    """Return whether a reply may have to be translated, without building all operations of a long history."""
-    has_texts = "get" in model.operations
+def _may_need_normalizing(operations: Sequence[Operation], model: Model) -> bool:
+    """Return whether any reply may need normalizing, without building all operations of a long history."""
+    has_strings = "get" in model.operations
     if not isinstance(operations, RecordedOperations):
-        if CONDITIONAL & model.operations and any(one.result == 0 for one in operations if one.f in CONDITIONAL):
+        if CONDITIONAL & model.operations and any(op.result == 0 for op in operations if op.f in CONDITIONAL):
             return True
-        if has_texts and None in [one.result if one.f == "get" else one.value for one in operations]:
+        if has_strings and None in [op.result if op.f == "get" else op.value for op in operations]:
             return True
         return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
     code, value, names, table = recording.code, recording.value, recording.names, recording.table
     unusual = [FALSE] if table.has(FALSE) else []
     conditional = [*unusual, 0, *([None] if table.has(TRUE) else [])]
-    odd = {
+    suspects = {
         number << TYPE_BITS | OK: {table.code(reply) for reply in (conditional if name in CONDITIONAL else unusual)}
         for name, number in names.items()
-        if name in CONDITIONAL or (unusual and name in ANSWERED)
+        if name in CONDITIONAL or (unusual and name in REFUSABLE)
     }
-    if has_texts:
-        about = (("put", INVOKE), ("get", OK))
-        odd |= {names[name] << TYPE_BITS | kind: {NOTHING} for name, kind in about if name in names}
-    for events in (operations.ends, operations.calls)[: 1 + has_texts] if odd else ():
-        between_passes(len(events))
-        codes, values = gathered(code, events), gathered(value, events)
-        if any(where(partial(_is_event, its, said), codes, values) for its in odd for said in odd[its]):
+    if has_strings:
+        null_events = (("put", INVOKE), ("get", OK))
+        suspects |= {
+            names[name] << TYPE_BITS | event_type: {NONE_CODE} for name, event_type in null_events if name in names
+        }
+    for events in (operations.ends, operations.calls)[: 1 + has_strings] if suspects else ():
+        check_deadline(len(events))
+        codes, values = gather(code, events), gather(value, events)
+        if any(
+            indexes_where(partial(_is_event, event_code, reply_code), codes, values)
+            for event_code in suspects
+            for reply_code in suspects[event_code]
+        ):
             return True
     return False
 
 
-def _is_event(code: int, value: int, its_code: int, its_value: int) -> bool:
-    return (its_code == code) & (its_value == value)
+def _is_event(code: int, value: int, event_code: int, event_value: int) -> bool:
+    """Return whether an event has this code and value. Uses `&` so that it also works on numpy arrays."""
+    return (event_code == code) & (event_value == value)

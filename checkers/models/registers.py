@@ -1,29 +1,29 @@
-"""Registers: one value that is read, written and compared; with or without a count of its updates."""
+"""Register models: a single value with read, write and compare-and-set, optionally with a version counter."""
 
 from collections.abc import Callable, Iterable
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, frozen_initial
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_cells
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
+from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
 
 READS = frozenset({"read"})
 WRITES = frozenset({"write"})
 READ_WRITE_CAS = frozenset({"read", "write", "cas"})
-RELAXED = "cas-register whose cas need not match"
+RELAXED_NAME = "cas-register whose cas need not match"
 
 
 def saw_mismatch(operation: Operation) -> bool:
-    """Return whether the operation constrains anything: all but failures, unless a cas reported a mismatch."""
+    """The `observes` function of cas registers: false for failed operations, except a cas that reported a mismatch."""
     if operation.status != "fail":
         return True
     return operation.f == "cas" and (operation.actual is not UNSET or operation.error == "mismatch")
 
 
-def updates(operation: Operation) -> bool:
-    """Return whether the operation wrote a value, if it took place."""
+def is_update(operation: Operation) -> bool:
+    """Return whether the operation writes a value if it takes effect."""
     return operation.f != "read" and operation.status != "fail"
 
 
@@ -37,14 +37,14 @@ def value_after(operation: Operation) -> State:
     return value
 
 
-def holds_one_value(model: Model) -> bool:
+def is_single_register(model: Model) -> bool:
     """Return whether the model's operations are those of a single register."""
-    return model.single_value or model.name == RELAXED
+    return model.single_value or model.name == RELAXED_NAME
 
 
 def register(initial: object = None) -> Model:
     """Return a register with `read` and `write`."""
-    start = frozen_initial("register", initial)
+    start = freeze_initial("register", initial)
     return Model(
         "register",
         start,
@@ -54,13 +54,13 @@ def register(initial: object = None) -> Model:
         reads=READS,
         overwrites=WRITES,
         single_value=True,
-        find_anomaly=stale_cells(cell_access, lambda _: start, WRITES),
+        find_anomaly=stale_read_finder(cell_access, lambda _: start, WRITES),
     )
 
 
 def cas_register(initial: object = None) -> Model:
     """Return a register with `read`, `write` and `cas` of [old, new], which fails if the value is not `old`."""
-    start = frozen_initial("cas-register", initial)
+    start = freeze_initial("cas-register", initial)
     return Model(
         "cas-register",
         start,
@@ -71,8 +71,10 @@ def cas_register(initial: object = None) -> Model:
         overwrites=WRITES,
         observes=saw_mismatch,
         single_value=True,
-        find_anomaly=stale_cells(cell_access, lambda _: start, WRITES),
-        relaxed=Model(RELAXED, start, _relaxed_step, operations=READ_WRITE_CAS, reads=READS, observes=saw_mismatch),
+        find_anomaly=stale_read_finder(cell_access, lambda _: start, WRITES),
+        relaxed=Model(
+            RELAXED_NAME, start, _relaxed_step, operations=READ_WRITE_CAS, reads=READS, observes=saw_mismatch
+        ),
     )
 
 
@@ -81,7 +83,7 @@ def versioned_register(initial: object = None) -> Model:
 
     A reply carries the version after the operation. Where it has none, the version is not compared.
     """
-    start = frozen_initial("versioned-register", initial), 0
+    start = freeze_initial("versioned-register", initial), 0
     return Model(
         "versioned-register",
         start,
@@ -91,7 +93,7 @@ def versioned_register(initial: object = None) -> Model:
         reads=READS,
         observes=saw_mismatch,
         versioned=True,
-        normalizer=_known_versions,
+        normalizer=_version_normalizer,
         with_gaps=Model(
             "gapped-versioned-register",
             start,
@@ -116,7 +118,7 @@ def _cas_register_step(value: State, operation: Operation) -> State | Illegal:
 
 
 def _relaxed_step(value: State, operation: Operation) -> State | Illegal:
-    """Like `_cas_register_step`, but a cas succeeds on any value, and a failed one need not have had a reason."""
+    """Like `_cas_register_step`, but a cas may succeed or fail regardless of the current value."""
     if operation.f != "cas":
         return _cas_register_step(value, operation)
     if operation.status == "fail":
@@ -124,17 +126,16 @@ def _relaxed_step(value: State, operation: Operation) -> State | Illegal:
     return cas_argument(operation)[1]
 
 
-def cell_access(operation: Operation) -> tuple[list[Update], list[Observation]]:
-    """Return what an operation wrote, and what it observed if it returned."""
-    one = operation
-    if one.f == "write":
-        return ([Update(None, one.value, one)] if one.status != "fail" else []), []
-    if one.f == "read":
-        return [], [Observation(None, one.result, one)] if one.returned and one.status == "ok" else []
-    old, new = cas_argument(one)
-    if one.status == "fail":
-        return [], [Observation(None, one.actual, one)] if one.returned and one.actual is not UNSET else []
-    return [Update(None, new, one)], [Observation(None, old, one)] if one.returned else []
+def cell_access(op: Operation) -> tuple[list[Update], list[Observation]]:
+    """Return the operation's update of the register, and its observation if it returned."""
+    if op.f == "write":
+        return ([Update(None, op.value, op)] if op.status != "fail" else []), []
+    if op.f == "read":
+        return [], [Observation(None, op.result, op)] if op.returned and op.status == "ok" else []
+    old, new = cas_argument(op)
+    if op.status == "fail":
+        return [], [Observation(None, op.actual, op)] if op.returned and op.actual is not UNSET else []
+    return [Update(None, new, op)], [Observation(None, old, op)] if op.returned else []
 
 
 def _versioned_register_step(state: State, operation: Operation) -> State | Illegal:
@@ -151,23 +152,23 @@ def _versioned_register_step(state: State, operation: Operation) -> State | Ille
 
 def values_by_version(operations: Iterable[Operation]) -> dict[int, State]:
     """Return the first value that a reply gives for each version."""
-    found: dict[int, State] = {}
-    for one in paced(operations):
-        if one.version is not None and one.returned and saw_mismatch(one) and (value := value_after(one)) is not UNSET:
-            found.setdefault(one.version, value)
-    return found
+    values: dict[int, State] = {}
+    for op in interruptible(operations):
+        if op.version is not None and op.returned and saw_mismatch(op) and (value := value_after(op)) is not UNSET:
+            values.setdefault(op.version, value)
+    return values
 
 
-def _known_versions(operations: Iterable[Operation]) -> Callable[[State], State | Illegal]:
-    """Return a function that rules out states that contradict a reply."""
+def _version_normalizer(operations: Iterable[Operation]) -> Callable[[State], State | Illegal]:
+    """Return a normalizer that rejects a state if a reply reported another value for the same version."""
     value_of = values_by_version(operations)
 
-    def possible(state: State) -> State | Illegal:
+    def normalize(state: State) -> State | Illegal:
         assert isinstance(state, tuple)
         value, version = state
         return state if value_of.get(version, value) == value else ILLEGAL
 
-    return possible
+    return normalize
 
 
 def _saw_version(operation: Operation) -> bool:
@@ -175,21 +176,25 @@ def _saw_version(operation: Operation) -> bool:
 
 
 def _gapped_step(state: State, operation: Operation) -> State | Illegal:
-    """Step a versioned register between whose operations there may be others that we do not know of."""
+    """Step a versioned register, allowing for unrecorded updates between the recorded operations."""
     assert isinstance(state, tuple)
     value, version = state
-    seen = operation.version
+    reported_version = operation.version
     if operation.f == "read" or operation.status == "fail":
-        found = operation.result if operation.f == "read" else operation.actual
-        if operation.f == "cas" and (found == cas_argument(operation)[0] or found is UNSET):
-            return state if found is UNSET and seen >= version else ILLEGAL
-        return (found, seen) if seen > version or (found, seen) == state else ILLEGAL
-    if seen <= version:
+        observed = operation.result if operation.f == "read" else operation.actual
+        if operation.f == "cas" and (observed == cas_argument(operation)[0] or observed is UNSET):
+            return state if observed is UNSET and reported_version >= version else ILLEGAL
+        return (
+            (observed, reported_version)
+            if reported_version > version or (observed, reported_version) == state
+            else ILLEGAL
+        )
+    if reported_version <= version:
         return ILLEGAL
     if operation.f == "write":
-        return (operation.value, seen)
+        return (operation.value, reported_version)
     old, new = cas_argument(operation)
-    return (new, seen) if seen > version + 1 or value == old else ILLEGAL
+    return (new, reported_version) if reported_version > version + 1 or value == old else ILLEGAL
 
 
 def cas_argument(operation: Operation) -> tuple[State, State]:

@@ -1,7 +1,7 @@
-"""Registers whose versions grow with each update, by any amount: revisions of a whole store, or time stamps.
+"""Registers whose version grows by any amount with each update, such as store-wide revisions or timestamps.
 
-A read may report the version of the last update, or a later one from before the next. An initial value has no version:
-a key that does not exist yet, or no longer, may be reported with any.
+A read may report the version of the last update, or any later version that precedes the next update. The initial value
+has no version: a key that does not exist yet, or was deleted, may be reported with any version.
 """
 
 from collections import Counter, deque
@@ -10,16 +10,16 @@ from operator import itemgetter
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Key, Operation
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, State, Step, frozen_initial
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, State, Step, freeze_initial
 from splitbrain.checkers.models.registers import (
     READ_WRITE_CAS,
     READS,
     cas_argument,
     cas_register,
+    is_update,
     saw_mismatch,
-    updates,
     value_after,
 )
 
@@ -27,22 +27,22 @@ NO_VERSION = -1
 
 
 def revision_register(initial: object = None) -> Model:
-    """Return a cas register whose state is (value, version), where each successful write or cas makes a newer version.
+    """Return a cas register whose state is (value, version). Each successful write or cas increases the version.
 
-    Where a reply has no version, none is compared.
+    If a reply has no version, the version is not compared.
     """
-    start = frozen_initial("revision-register", initial)
+    start = freeze_initial("revision-register", initial)
     plain = cas_register(initial)
     return Model(
         "revision-register",
         (start, NO_VERSION),
-        _step(plain.step, start),
+        _make_step(plain.step, start),
         datatype="revision-register",
         operations=READ_WRITE_CAS,
         reads=READS,
         reads_change_state=True,
         observes=saw_mismatch,
-        likely_order=_by_version(start),
+        likely_order=_order_by_version(start),
         find_anomaly=plain.find_anomaly,
         relaxed=plain.relaxed,
     )
@@ -50,86 +50,101 @@ def revision_register(initial: object = None) -> Model:
 
 def may_be_counts(operations: Iterable[Operation]) -> bool:
     """Return whether no version is higher than the number of updates of its key."""
-    left: Counter[Key] = Counter()
+    update_counts: Counter[Key] = Counter()
     highest: dict[Key, int] = {}
-    for one in paced(operations):
-        left[one.key] += updates(one)
-        if one.version is not None:
-            highest[one.key] = max(one.version, highest.get(one.key, 0))
-    return all(version <= left[key] for key, version in highest.items())
+    for op in interruptible(operations):
+        update_counts[op.key] += is_update(op)
+        if op.version is not None:
+            highest[op.key] = max(op.version, highest.get(op.key, 0))
+    return all(version <= update_counts[key] for key, version in highest.items())
 
 
 def binding_version(operation: Operation, start: State) -> int | None:
-    """Return the version that constrains others, if there is one."""
+    """Return the operation's version if it constrains other operations, and None otherwise."""
     return None if operation.status == "info" or value_after(operation) == start else operation.version
 
 
-def _step(plain: Step, start: State) -> Step:
+def _make_step(register_step: Step, start: State) -> Step:
     def step(state: tuple[State, int], operation: Operation) -> State | Illegal:
         value, version = state
-        after = plain(value, operation)
+        after = register_step(value, operation)
         if isinstance(after, Illegal):
             return ILLEGAL
-        if updates(operation) and after == start:  # the key may be gone, and begin anew
+        if is_update(operation) and after == start:  # the key may have been deleted, which can reset its version
             return after, NO_VERSION
-        least, seen = version + updates(operation), binding_version(operation, start)
-        if seen is None:
-            return after, least
-        return (after, seen) if seen >= least else ILLEGAL
+        min_version, reported = version + is_update(operation), binding_version(operation, start)
+        if reported is None:
+            return after, min_version
+        return (after, reported) if reported >= min_version else ILLEGAL
 
     return step
 
 
-def _by_version(start: State) -> Callable[[Sequence[Operation]], list[Operation]]:
-    """Return `likely_order`: by version, with updates that have none where their values were seen."""
+def _order_by_version(start: State) -> Callable[[Sequence[Operation]], list[Operation]]:
+    """Return a `likely_order` hint that sorts by version, using the version seen with a value if there is none."""
 
     def likely_order(operations: Sequence[Operation]) -> list[Operation]:
-        made: dict[State, int] = {}
-        """The version of each value, as far as anybody reported it."""
-        for one in paced(operations):
-            if (version := binding_version(one, start)) is not None:
-                made[value_after(one)] = min(version, made.get(value_after(one), version))
+        version_of: dict[State, int] = {}
+        """The lowest version that any reply reported for each value."""
+        for op in interruptible(operations):
+            if (version := binding_version(op, start)) is not None:
+                version_of[value_after(op)] = min(version, version_of.get(value_after(op), version))
 
-        def place(one: Operation) -> int:
-            version = binding_version(one, start)
-            version = made.get(value_after(one), NO_VERSION) if version is None else version
-            return 2 * version + (not updates(one))
+        def sort_key(op: Operation) -> int:
+            version = binding_version(op, start)
+            version = version_of.get(value_after(op), NO_VERSION) if version is None else version
+            return 2 * version + (not is_update(op))
 
-        known = [one for one in paced(operations) if one.returned and (not updates(one) or value_after(one) in made)]
-        unseen = [one for one in paced(operations) if one.returned and updates(one) and value_after(one) not in made]
-        placed = sorted(zip(map(place, paced(known)), known, strict=True), key=itemgetter(0))  # equals stay by call
-        order = _with_unseen([one for _, one in placed], unseen, made)
-        return _with_unfinished(order, {value_after(one): one for one in paced(operations) if not one.returned}, start)
+        known = [
+            op
+            for op in interruptible(operations)
+            if op.returned and (not is_update(op) or value_after(op) in version_of)
+        ]
+        unversioned = [
+            op
+            for op in interruptible(operations)
+            if op.returned and is_update(op) and value_after(op) not in version_of
+        ]
+        # stable: ties stay in call order
+        keyed = sorted(zip(map(sort_key, interruptible(known)), known, strict=True), key=itemgetter(0))
+        order = _insert_unversioned([op for _, op in keyed], unversioned, version_of)
+        return _insert_indeterminate(
+            order, {value_after(op): op for op in interruptible(operations) if not op.returned}, start
+        )
 
     return likely_order
 
 
-def _with_unseen(order: list[Operation], unseen: list[Operation], made: Mapping[State, int]) -> list[Operation]:
-    """Return the order with updates whose version nobody knows: each as early as real time and versions allow."""
+def _insert_unversioned(
+    order: list[Operation], unversioned: list[Operation], version_of: Mapping[State, int]
+) -> list[Operation]:
+    """Insert the updates of unknown version into `order`, each as early as real time and the known versions allow."""
     earliest, returns = [0] * len(order), NEVER
-    for place in paced(reversed(range(len(order)))):
-        returns = earliest[place] = min(returns, order[place].return_rank)
-    waiting = deque(sorted(unseen, key=lambda one: one.call_rank))
-    found: list[Operation] = []
+    for index in interruptible(reversed(range(len(order)))):
+        returns = earliest[index] = min(returns, order[index].return_rank)
+    waiting = deque(sorted(unversioned, key=lambda op: op.call_rank))
+    merged: list[Operation] = []
     version = NO_VERSION
-    for place, one in paced(enumerate(order)):
-        if updates(one):  # which hides the values of those right before it
-            while waiting and waiting[0].call_rank < earliest[place] and version + 1 < made[value_after(one)]:
-                found.append(waiting.popleft())
+    for index, op in interruptible(enumerate(order)):
+        if is_update(op):  # an update hides the values of the updates inserted just before it
+            while waiting and waiting[0].call_rank < earliest[index] and version + 1 < version_of[value_after(op)]:
+                merged.append(waiting.popleft())
                 version += 1
-            version = made[value_after(one)]
-        found.append(one)
-    return [*found, *waiting]
+            version = version_of[value_after(op)]
+        merged.append(op)
+    return [*merged, *waiting]
 
 
-def _with_unfinished(order: list[Operation], unfinished: dict[State, Operation], start: State) -> list[Operation]:
-    """Return the order with those unfinished updates whose values were seen, each right before that."""
-    found: list[Operation] = []
-    now = start
-    for one in paced(order):
-        needed = cas_argument(one)[0] if one.f == "cas" and one.status != "fail" else value_after(one)
-        if one.f != "write" and needed not in (UNSET, now) and needed in unfinished:
-            found.append(unfinished.pop(needed))
-        found.append(one)
-        now = now if value_after(one) is UNSET else value_after(one)
-    return found
+def _insert_indeterminate(
+    order: list[Operation], indeterminate: dict[State, Operation], start: State
+) -> list[Operation]:
+    """Insert each indeterminate update whose value was observed into `order`, just before the first observer."""
+    merged: list[Operation] = []
+    current = start
+    for op in interruptible(order):
+        needed = cas_argument(op)[0] if op.f == "cas" and op.status != "fail" else value_after(op)
+        if op.f != "write" and needed not in (UNSET, current) and needed in indeterminate:
+            merged.append(indeterminate.pop(needed))
+        merged.append(op)
+        current = current if value_after(op) is UNSET else value_after(op)
+    return merged

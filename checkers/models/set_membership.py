@@ -1,12 +1,13 @@
-"""Sets that are asked whether they contain an element, decided element by element. O(n log n).
+"""Check sets with `contains` operations, one element at a time. O(n log n).
 
-Elements are independent objects, so that their linearizations can be merged (Herlihy and Wing's locality). One that is
-added once and removed at most once is there for a single stretch of time. If the remove follows the add, that stretch
-must reach from the first return to the last call among these two and all operations that found the element. It need be
-no longer. If the remove came first, the stretch never ends. An operation that did not find the element needs a moment
-outside of the stretch.
+Elements are independent objects, so their linearizations can be merged (Herlihy and Wing's locality). An element that
+is added once and removed at most once is present for a single interval. If the remove follows the add, the interval
+must reach from the first return to the last call among these two and all operations that found the element (hits). It
+need not be longer. If the remove came first, the interval never ends. An operation that did not find the element (a
+miss) needs a linearization point outside the interval.
 
-The last read of the whole set counts as a question about each element. That is exact if nothing happens during it.
+The last read of the whole set counts as a `contains` of each element. This is exact if no operation is concurrent with
+that read.
 """
 
 from collections.abc import Hashable, Sequence
@@ -15,27 +16,29 @@ from operator import attrgetter, itemgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import paced
-from splitbrain.checkers.history.describe import did
-from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.describe import describe_operation
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.models.hints import elements
+from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.models.model import Anomaly, ModelError
 
-BEFORE, ADD, DURING, REMOVE, AFTER = range(5)  # the order within one moment
-Placed = tuple[int, int, Operation]
-_called, _returned = attrgetter("call_rank"), attrgetter("return_rank")
+BEFORE, ADD, DURING, REMOVE, AFTER = range(5)  # the order of linearization points with the same rank
+LinearizationPoint = tuple[int, int, Operation]
+_call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
 
 
-def found_it(contains: Operation) -> bool:
+def parse_contains_result(contains: Operation) -> bool:
     """Return the answer to a `contains`. Raises ModelError for anything but true, false, 1 and 0."""
     if contains.result not in (True, False):
         raise ModelError(f"contains answers true or false, not {contains.result!r}")
     return bool(contains.result)
 
 
-class _Element(Struct, gc=False):
-    initially: bool
+class _ElementHistory(Struct, gc=False):
+    """The operations on one element. `hits` found it in the set, and `misses` did not."""
+
+    is_initial: bool
     adds: list[Operation] = []
     removes: list[Operation] = []
     hits: list[Operation] = []
@@ -43,97 +46,104 @@ class _Element(Struct, gc=False):
 
     @property
     def is_unique(self) -> bool:
-        return self.initially + len(self.adds) <= 1 and len(self.removes) <= 1
+        """Whether the element is inserted at most once, counting the initial state, and removed at most once."""
+        return self.is_initial + len(self.adds) <= 1 and len(self.removes) <= 1
 
-    def stretches(self) -> list[tuple[int, int]]:
-        """Return the shortest stretch if the remove came last, and if it came first, as far as each is possible."""
+    def presence_intervals(self) -> list[tuple[int, int]]:
+        """Return the shortest interval of presence for each feasible order: remove after add, and remove before add."""
         adds, removes, hits = self.adds, self.removes, self.hits
-        earliest = -1 if self.initially else adds[0].call_rank if adds else NEVER
-        start = -1 if self.initially else min(map(_returned, adds + hits), default=NEVER)
+        earliest = -1 if self.is_initial else adds[0].call_rank if adds else NEVER
+        start = -1 if self.is_initial else min(map(_return_rank, adds + hits), default=NEVER)
         if start < earliest:
             return []
         if not removes:
             return [(start, NEVER)]
-        end, remove = max(earliest, *map(_called, removes + hits)), removes[0]
+        end, remove = max(earliest, *map(_call_rank, removes + hits)), removes[0]
         last = [(min(start, end), end)] if end < remove.return_rank else []
         return [*last, (start, NEVER)] if remove.call_rank < start else last
 
-    def miss_within(self, start: int, end: int) -> Operation | None:
-        within = (one for one in self.misses if start < one.call_rank and one.return_rank < end)
-        return min(within, key=_returned, default=None)
+    def find_miss_within(self, start: int, end: int) -> Operation | None:
+        """Return the first miss to return among those that lie entirely inside the interval, or None."""
+        within = (op for op in self.misses if start < op.call_rank and op.return_rank < end)
+        return min(within, key=_return_rank, default=None)
 
-    def placed(self) -> list[Placed] | None:
-        """Return a moment for each operation, or None if there is no linearization."""
-        fitting = [stretch for stretch in self.stretches() if self.miss_within(*stretch) is None]
+    def linearization_points(self) -> list[LinearizationPoint] | None:
+        """Return a linearization point for each operation, or None if there is no linearization."""
+        fitting = [interval for interval in self.presence_intervals() if self.find_miss_within(*interval) is None]
         if not fitting:
             return None
         start, end = fitting[0]
         return [
-            *((start, ADD, one) for one in self.adds if start < NEVER),
-            *((end, REMOVE, one) if end < NEVER else (one.call_rank, BEFORE, one) for one in self.removes),
-            *((max(start, one.call_rank), DURING, one) for one in self.hits),
-            *((max(end, one.call_rank) if start < one.call_rank else one.call_rank, AFTER, one) for one in self.misses),
+            *((start, ADD, op) for op in self.adds if start < NEVER),
+            *((end, REMOVE, op) if end < NEVER else (op.call_rank, BEFORE, op) for op in self.removes),
+            *((max(start, op.call_rank), DURING, op) for op in self.hits),
+            *((max(end, op.call_rank) if start < op.call_rank else op.call_rank, AFTER, op) for op in self.misses),
         ]
 
 
-def _elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> dict[Hashable, _Element]:
-    found: dict[Hashable, _Element] = {}
-    for one in paced(operations):
-        if one.f == "read" or one.status == "fail":
+def _group_by_element(operations: Sequence[Operation], initial: frozenset[Hashable]) -> dict[Hashable, _ElementHistory]:
+    by_element: dict[Hashable, _ElementHistory] = {}
+    for op in interruptible(operations):
+        if op.f == "read" or op.status == "fail":
             continue
-        element = found.get(one.value) or found.setdefault(one.value, _Element(one.value in initial))
-        if one.f != "contains":
-            (element.adds if one.f == "add" else element.removes).append(one)
-        elif one.returned and one.result in (True, False):
-            (element.hits if one.result else element.misses).append(one)
-    for read in _reads(operations)[-1:]:
-        held = elements(read.result)
-        for name, element in paced(found.items()):
-            (element.hits if name in held else element.misses).append(read)
-    return found
+        element = by_element.get(op.value) or by_element.setdefault(op.value, _ElementHistory(op.value in initial))
+        if op.f != "contains":
+            (element.adds if op.f == "add" else element.removes).append(op)
+        elif op.returned and op.result in (True, False):
+            (element.hits if op.result else element.misses).append(op)
+    for read in _successful_reads(operations)[-1:]:
+        members = as_elements(read.result)
+        for name, element in interruptible(by_element.items()):
+            (element.hits if name in members else element.misses).append(read)
+    return by_element
 
 
-def _reads(operations: Sequence[Operation]) -> list[Operation]:
-    return [one for one in paced(operations) if one.f == "read" and one.status == "ok"]
+def _successful_reads(operations: Sequence[Operation]) -> list[Operation]:
+    return [op for op in interruptible(operations) if op.f == "read" and op.status == "ok"]
 
 
-def by_elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> list[Operation] | None:
-    """Return a likely order, or None if an element has none or is not unique, or there are several reads."""
-    moments = [(one.call_rank, DURING, one) for one in _reads(operations)]
-    if len(moments) > 1:
+def order_by_elements(operations: Sequence[Operation], initial: frozenset[Hashable]) -> list[Operation] | None:
+    """Return a likely order, or None if an element is not unique or not linearizable, or there are several reads."""
+    points = [(op.call_rank, DURING, op) for op in _successful_reads(operations)]
+    if len(points) > 1:
         return None
-    at_once = [replace(one, return_rank=one.call_rank) if one.f == "read" else one for one in paced(operations)]
-    for element in paced(_elements(at_once, initial).values()):
-        placed = element.placed() if element.is_unique else None
-        if placed is None:
-            return None
-        moments += [one for one in placed if one[2].f != "read"]
-    moments.sort(key=itemgetter(1))
-    moments.sort(key=itemgetter(0))  # several times as fast as by both at once
-    return [one for _, _, one in paced(moments)]
-
-
-def wrong_answer(operations: Sequence[Operation], initial: frozenset[Hashable]) -> Anomaly | None:
-    """Return the earliest contradiction among the operations on a unique element."""
-    every = _elements(operations, initial).items()
-    found = [
-        _anomaly(name, element) for name, element in paced(every) if element.is_unique and element.placed() is None
+    with_instant_read = [
+        replace(op, return_rank=op.call_rank) if op.f == "read" else op for op in interruptible(operations)
     ]
-    return min(found, key=lambda anomaly: anomaly.blocked.return_rank, default=None)
+    for element in interruptible(_group_by_element(with_instant_read, initial).values()):
+        element_points = element.linearization_points() if element.is_unique else None
+        if element_points is None:
+            return None
+        points += [point for point in element_points if point[2].f != "read"]
+    points.sort(key=itemgetter(1))
+    points.sort(key=itemgetter(0))  # two stable sorts are several times faster than one sort by both keys
+    return [op for _, _, op in interruptible(points)]
 
 
-def _anomaly(name: Hashable, element: _Element) -> Anomaly:
-    """Return the operations that determine the stretches, with a miss inside of each."""
-    hits = [min(element.hits, key=_returned), max(element.hits, key=_called)] if element.hits else []
-    if hits and not element.initially and all(hits[0].return_rank < one.call_rank for one in element.adds):
-        return Anomaly((hits[0],), hits[0], f", but nothing had added {shown(name)}", (name,))
-    misses = [miss for stretch in element.stretches() if (miss := element.miss_within(*stretch))]
-    core = sorted({*element.adds, *element.removes, *hits, *misses}, key=_called)
-    last = max((one for one in core if one.returned), key=_returned)
+def find_membership_anomaly(operations: Sequence[Operation], initial: frozenset[Hashable]) -> Anomaly | None:
+    """Return the earliest contradiction among the operations on a unique element."""
+    by_element = _group_by_element(operations, initial).items()
+    anomalies = [
+        _element_anomaly(name, element)
+        for name, element in interruptible(by_element)
+        if element.is_unique and element.linearization_points() is None
+    ]
+    return min(anomalies, key=lambda anomaly: anomaly.blocked.return_rank, default=None)
+
+
+def _element_anomaly(name: Hashable, element: _ElementHistory) -> Anomaly:
+    """Return an anomaly with the operations that determine the element's intervals, and a miss inside each."""
+    hits = [min(element.hits, key=_return_rank), max(element.hits, key=_call_rank)] if element.hits else []
+    if hits and not element.is_initial and all(hits[0].return_rank < op.call_rank for op in element.adds):
+        return Anomaly((hits[0],), hits[0], f", but nothing had added {format_value(name)}", (name,))
+    misses = [miss for interval in element.presence_intervals() if (miss := element.find_miss_within(*interval))]
+    core = sorted({*element.adds, *element.removes, *hits, *misses}, key=_call_rank)
+    last = max((op for op in core if op.returned), key=_return_rank)
     if last in misses:
-        sentence = f", but {shown(name)} was there all the while: a lost element"
+        sentence = f", but {format_value(name)} was present the whole time: a lost element"
     elif last in hits:
-        sentence = f", but {did((misses or element.removes)[0])}, and nothing added it again: a resurrected element"
+        absence = describe_operation((misses or element.removes)[0])
+        sentence = f", but {absence}, and nothing added it again: a resurrected element"
     else:
-        sentence = f", but no order of the operations on {shown(name)} explains their answers"
+        sentence = f", but no order of the operations on {format_value(name)} explains their answers"
     return Anomaly(tuple(core), last, sentence, (name,))

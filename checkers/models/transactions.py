@@ -1,7 +1,7 @@
-"""Transactions of lists and of registers, as in Elle: [[r, key, what was read], [append or w, key, value], ...].
+"""Transactions on lists and on registers, as in Elle: [[r, key, result], [append or w, key, value], ...].
 
-The models execute one transaction at a time, which is strict serializability. `checkers.transactions` decides that much
-faster than a search does, and weaker isolation levels too.
+The models execute one transaction at a time, which defines strict serializability. `checkers.transactions` decides that
+much faster than a search does, and also checks weaker isolation levels.
 """
 
 from collections.abc import Iterable
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State
 
@@ -29,13 +29,13 @@ class TransactionStep(NamedTuple):
 def list_append(initial: object = None) -> Model:
     """Return transactions that read lists and append to them. No element may be appended to a key twice."""
     _require_empty(LIST_APPEND, initial)
-    return Model(LIST_APPEND, frozenset(), _on_lists)
+    return Model(LIST_APPEND, frozenset(), _list_append_step)
 
 
 def rw_register(initial: object = None) -> Model:
     """Return transactions that read and write registers. No value may be written to a key twice."""
     _require_empty(RW_REGISTER, initial)
-    return Model(RW_REGISTER, frozenset(), _on_registers)
+    return Model(RW_REGISTER, frozenset(), _rw_register_step)
 
 
 def _require_empty(name: str, initial: object) -> None:
@@ -44,7 +44,7 @@ def _require_empty(name: str, initial: object) -> None:
 
 
 def is_transactional(model: Model) -> bool:
-    return model.step in (_on_lists, _on_registers)
+    return model.step in (_list_append_step, _rw_register_step)
 
 
 def has_isolation_levels(model: Model) -> bool:
@@ -53,11 +53,11 @@ def has_isolation_levels(model: Model) -> bool:
 
 def built_in_name(model: Model) -> str:
     """Return which of the two models it is, even if a user has given it another name."""
-    return LIST_APPEND if model.step is _on_lists else RW_REGISTER
+    return LIST_APPEND if model.step is _list_append_step else RW_REGISTER
 
 
 def has_appends(values: Iterable[object]) -> bool:
-    """Return whether a transaction appends, before any value that is neither null nor a list of steps."""
+    """Return whether the first writing transaction appends. Stops at a non-null value that is not a transaction."""
     for steps in (value for value in values if value is not None):
         if not isinstance(steps, tuple | list) or not all(map(_action, steps)):
             return False
@@ -66,25 +66,27 @@ def has_appends(values: Iterable[object]) -> bool:
     return False
 
 
-def steps_of(operation: Operation, are_lists: bool) -> list[TransactionStep]:
+def parse_transaction(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
     steps = steps_with_raw_reads(operation, are_lists)
-    return [_as_list(step) if step.action == "r" else step for step in steps] if are_lists else steps
+    return [_normalize_list_read(step) if step.action == "r" else step for step in steps] if are_lists else steps
 
 
 def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[TransactionStep]:
-    """Like `steps_of`, but a read of a list may have returned anything. Raises ModelError."""
-    asked, answered = operation.value, operation.result
-    if asked is None and answered is None and operation.f != "txn":  # such as Jepsen's :init
+    """Like `parse_transaction`, but do not validate or normalize the results of list reads. Raises ModelError."""
+    invocation, reply = operation.value, operation.result
+    if invocation is None and reply is None and operation.f != "txn":  # such as Jepsen's :init
         return []
     if operation.status != "ok":
-        steps = parsed((answered or ()) if asked is None and operation.status == "fail" else asked, are_lists)
+        steps = parse_steps(
+            (reply or ()) if invocation is None and operation.status == "fail" else invocation, are_lists
+        )
         return [step._replace(value=UNSET) if step.action == "r" else step for step in steps]
-    steps = parsed(recorded_steps(operation), are_lists)
-    if answered is None and any(step.action == "r" and step.value in (None, UNSET) for step in steps):
+    steps = parse_steps(recorded_steps(operation), are_lists)
+    if reply is None and any(step.action == "r" and step.value in (None, UNSET) for step in steps):
         raise ModelError("the transaction succeeded without a result; expected its steps, with what each read returned")
-    if asked is not None and _requested(parsed(asked, are_lists)) != _requested(steps):
-        raise ModelError(f"{shown(asked)} was answered with {shown(answered)}; expected the same steps")
+    if invocation is not None and _strip_read_results(parse_steps(invocation, are_lists)) != _strip_read_results(steps):
+        raise ModelError(f"{format_value(invocation)} was answered with {format_value(reply)}; expected the same steps")
     return steps
 
 
@@ -99,43 +101,50 @@ def _action(step: object) -> str | None:
     return _ACTIONS.get(str(step[0]).removeprefix(":"))
 
 
-def parsed(steps: object, are_lists: bool) -> list[TransactionStep]:
-    """Return the steps of an invocation or a reply, whatever its reads returned. Raises ModelError."""
+def parse_steps(steps: object, are_lists: bool) -> list[TransactionStep]:
+    """Parse the steps of an invocation or a reply, without validating read results. Raises ModelError."""
     write = "append" if are_lists else "w"
     if not isinstance(steps, tuple):
-        raise ModelError(f'{shown(steps)} is no transaction; expected steps: [["r", key, null], ["{write}", key, 1]]')
-    found = []
+        raise ModelError(
+            f'{format_value(steps)} is not a transaction; expected steps: [["r", key, null], ["{write}", key, 1]]'
+        )
+    result = []
     for step in steps:
         action = _action(step)
         if action is None or (action != "r" and (action != write or len(step) == 2)):
-            raise ModelError(f'step {shown(step)}: expected ["r", key, result] or ["{write}", key, value]')
+            raise ModelError(f'step {format_value(step)}: expected ["r", key, result] or ["{write}", key, value]')
         if action == "w" and step[2] is None:
-            raise ModelError(f"step {shown(step)} writes null, which a register holds at first; use multi-register")
-        found.append(TransactionStep(action, step[1], step[2] if len(step) == 3 else UNSET))
-    return found
+            raise ModelError(
+                f"step {format_value(step)} writes null, which a register holds at first; use multi-register"
+            )
+        result.append(TransactionStep(action, step[1], step[2] if len(step) == 3 else UNSET))
+    return result
 
 
-def _requested(steps: Iterable[TransactionStep]) -> list[object]:
+def _strip_read_results(steps: Iterable[TransactionStep]) -> list[object]:
     return [step[:2] if step.action == "r" else step for step in steps]
 
 
-def _as_list(read: TransactionStep) -> TransactionStep:
+def _normalize_list_read(read: TransactionStep) -> TransactionStep:
     if read.value is None:
         return read._replace(value=())
     if read.value is not UNSET and not isinstance(read.value, tuple):
-        raise ModelError(f"the read of {shown(read.key)} returned {shown(read.value)}; expected a list, or null")
+        raise ModelError(
+            f"the read of {format_value(read.key)} returned {format_value(read.value)}; expected a list, or null"
+        )
     return read
 
 
-def _on_lists(state: Store, operation: Operation) -> Store | Illegal:
-    return _executed(state, steps_of(operation, are_lists=True), ())
+def _list_append_step(state: Store, operation: Operation) -> Store | Illegal:
+    return _execute_steps(state, parse_transaction(operation, are_lists=True), ())
 
 
-def _on_registers(state: Store, operation: Operation) -> Store | Illegal:
-    return _executed(state, steps_of(operation, are_lists=False), None)
+def _rw_register_step(state: Store, operation: Operation) -> Store | Illegal:
+    return _execute_steps(state, parse_transaction(operation, are_lists=False), None)
 
 
-def _executed(state: Store, steps: Iterable[TransactionStep], empty: object) -> Store | Illegal:
+def _execute_steps(state: Store, steps: Iterable[TransactionStep], empty: object) -> Store | Illegal:
+    """Apply the steps to the store; return ILLEGAL if a read disagrees. `empty` is the value of an unwritten key."""
     store = dict(state)
     appended: dict[State, list[object]] = {}  # joined only when needed, since each join copies the list
     for action, key, value in steps:
@@ -148,4 +157,4 @@ def _executed(state: Store, steps: Iterable[TransactionStep], empty: object) -> 
                 store[key] = (*store.get(key, ()), *appended.pop(key))
             if value != store.get(key, empty):
                 return ILLEGAL
-    return frozenset((store | {key: (*store.get(key, ()), *more) for key, more in appended.items()}).items())
+    return frozenset((store | {key: (*store.get(key, ()), *elements) for key, elements in appended.items()}).items())

@@ -1,16 +1,16 @@
-"""The model of a service that hands out identifiers: `generate` never returns the same one twice."""
+"""The model of an ID generator: `generate` never returns the same identifier twice."""
 
 from collections.abc import Hashable, Sequence
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.hints import items
-from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, frozen_initial
+from splitbrain.checkers.models.hints import as_items
+from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, freeze_initial
 
 
 def unique_ids(initial: object = None) -> Model:
-    """Return the model; `initial` has identifiers that were handed out before."""
-    before = frozenset(items(frozen_initial("unique-ids", initial)))
+    """Return an ID generator. `initial` lists the identifiers that were issued before the history began."""
+    before = frozenset(as_items(freeze_initial("unique-ids", initial)))
     return Model(
         "unique-ids",
         (before,) if before else (),
@@ -18,31 +18,31 @@ def unique_ids(initial: object = None) -> Model:
         operations=frozenset({"generate"}),
         observes=_observes,
         likely_order=lambda operations: operations,
-        find_anomaly=_given_twice,
+        find_anomaly=_find_duplicate_id,
     )
 
 
-def _step(given: State, operation: Operation) -> State | Illegal:
-    """Step a tuple of sets, each smaller than the one before it, since copying one large set would be slow."""
-    assert isinstance(given, tuple)
-    if any(operation.result in part for part in given):
+def _step(issued: State, operation: Operation) -> State | Illegal:
+    """Step the issued identifiers, kept as a tuple of sets of decreasing size, since copying one large set is slow."""
+    assert isinstance(issued, tuple)
+    if any(operation.result in part for part in issued):
         return ILLEGAL
     newest = frozenset({operation.result})
-    while given and len(given[-1]) <= len(newest):
-        given, newest = given[:-1], newest | given[-1]
-    return (*given, newest)
+    while issued and len(issued[-1]) <= len(newest):
+        issued, newest = issued[:-1], newest | issued[-1]
+    return (*issued, newest)
 
 
 def _observes(operation: Operation) -> bool:
-    """Return whether it returned an identifier. One that nobody got may be given to somebody else."""
+    """Return whether the operation returned an identifier. An identifier that no client received may be reissued."""
     return operation.status == "ok"
 
 
-def _given_twice(operations: Sequence[Operation]) -> Anomaly | None:
+def _find_duplicate_id(operations: Sequence[Operation]) -> Anomaly | None:
     first: dict[Hashable, Operation] = {}
-    for one in paced(sorted((one for one in operations if one.returned), key=lambda one: one.return_rank)):
-        other = first.setdefault(one.result, one)
-        if other is not one:
-            core = tuple(sorted((other, one), key=lambda one: one.call_rank))
-            return Anomaly(core, one, f", which process {other.process} had got before")
+    for op in interruptible(sorted((op for op in operations if op.returned), key=lambda op: op.return_rank)):
+        other = first.setdefault(op.result, op)
+        if other is not op:
+            core = tuple(sorted((other, op), key=lambda op: op.call_rank))
+            return Anomaly(core, op, f", which process {other.process} had already received")
     return None

@@ -1,1 +1,1 @@
-"""The parts of `raft_invariants`: traces, the state of a cluster, and the rules."""
+"""Check Raft's invariants over the traces that nodes write. The entry point is `invariants.check_invariants`."""

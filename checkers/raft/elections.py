@@ -1,9 +1,9 @@
-"""Rules about elections: who may vote, who may lead, and what a new leader must know (Raft 5.2 and 5.4)."""
+"""Rules for elections: who may vote, who may lead, and which entries a new leader must have (Raft 5.2 and 5.4)."""
 
 import msgspec
 
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
-from splitbrain.checkers.raft.entries import Terms
+from splitbrain.checkers.raft.entries import TermStarts
 from splitbrain.checkers.raft.trace import Record
 from splitbrain.checkers.raft.violations import Finding
 
@@ -24,7 +24,7 @@ class Leader(msgspec.Struct, frozen=True):
 class Elections:
     """All votes and leaders, and the highest entry committed in each term."""
 
-    def __init__(self, cluster: ClusterState, terms: Terms) -> None:
+    def __init__(self, cluster: ClusterState, terms: TermStarts) -> None:
         self._cluster = cluster
         self._terms = terms
         self._votes: dict[int, dict[str, tuple[str, int]]] = {}
@@ -32,22 +32,22 @@ class Elections:
         self._latest_term = 0
         self._commits: dict[int, Record] = {}
 
-    def vote(self, node: NodeState, record: Record) -> None:
+    def on_vote(self, node: NodeState, record: Record) -> None:
         """Check a vote that has become durable."""
         if record.candidate is not None:
-            self.remember(node, record.vote_term, record.candidate, record)
+            self.record_vote(node, record.vote_term, record.candidate, record)
 
-    def remember(self, node: NodeState, term: int, candidate: str, record: Record) -> None:
+    def record_vote(self, node: NodeState, term: int, candidate: str, record: Record) -> None:
         """Check that the node has not voted for another candidate in this term, even before a restart."""
         earlier, place = self._votes.setdefault(term, {}).setdefault(node.name, (candidate, record.place))
         if earlier != candidate:
             facts = {"node": node.name, "earlier": earlier, "candidate": candidate, "term": term}
             self._cluster.report(Finding.TWO_VOTES, (place, record.place), **facts)
-        if term >= node.voted[0]:
-            node.voted = term, candidate, record.place
+        if term >= node.durable_vote[0]:
+            node.durable_vote = term, candidate, record.place
 
-    def become_leader(self, node: NodeState, record: Record) -> None:
-        """Check an election: the only one in its term, won by a majority, by a node with all committed entries."""
+    def on_become_leader(self, node: NodeState, record: Record) -> None:
+        """Check that the term has no other leader, and that this one has a majority and all committed entries."""
         term = record.term
         if record.config is not None:
             node.config, node.outgoing = record.config, record.outgoing
@@ -60,12 +60,12 @@ class Elections:
             self._cluster.report(Finding.TWO_LEADERS, (first.place, record.place), **facts)
         self._latest_term = max(self._latest_term, term)
         if self._cluster.has_clock:
-            self._check_elected(leader)
-        before = [commit for earlier, commit in self._commits.items() if earlier < term]
-        if before:
-            self._check_complete(leader, max(before, key=lambda commit: commit.index))
+            self._check_majority(leader)
+        earlier_commits = [commit for earlier, commit in self._commits.items() if earlier < term]
+        if earlier_commits:
+            self._check_completeness(leader, max(earlier_commits, key=lambda commit: commit.index))
 
-    def _check_elected(self, leader: Leader) -> None:
+    def _check_majority(self, leader: Leader) -> None:
         votes = self._votes.get(leader.term, {})
         voters = {voter for voter, (candidate, _) in votes.items() if candidate == leader.node.name}
         if not self._cluster.is_majority(voters, leader):
@@ -73,7 +73,7 @@ class Elections:
             facts = {"node": leader.node.name, "term": leader.term, "names": sorted(voters)}
             self._cluster.report(Finding.ELECTED_BY_FEW, (*places[:1], leader.place), **facts)
 
-    def _check_complete(self, leader: Leader, commit: Record) -> None:
+    def _check_completeness(self, leader: Leader, commit: Record) -> None:
         """Check that the leader had the entry, committed in an earlier term, when it was elected."""
         term = self._terms.at(commit.index, leader.last_term) if commit.index <= leader.last else 0
         if term is not None and term != commit.entry_term:
@@ -88,8 +88,8 @@ class Elections:
         best = self._commits.get(term)
         return best.index if best is not None else 0
 
-    def committed(self, record: Record) -> bool:
-        """Check that later leaders had the entry, and return whether the commit index is the highest of its term."""
+    def record_commit(self, record: Record) -> bool:
+        """Check that later leaders had the committed entry. Return whether it is the highest commit of its term."""
         best = self._commits.get(record.term)
         if best is not None and record.index <= best.index:
             return False
@@ -97,19 +97,19 @@ class Elections:
         if record.term < self._latest_term:
             for term, leader in self._leaders.items():
                 if term > record.term:
-                    self._check_complete(leader, record)
+                    self._check_completeness(leader, record)
         return True
 
     def leader(self, term: int) -> Leader | None:
         return self._leaders.get(term)
 
-    def won(self, term: int) -> int:
-        """Return the place of the record of the election in that term; 0 if there is none."""
+    def election_place(self, term: int) -> int:
+        """Return the `Record.place` of the term's `become_leader` record, or 0 if there is none."""
         leader = self._leaders.get(term)
         return leader.place if leader is not None else 0
 
     def finish(self) -> None:
-        """Check the elections that need all votes, since the traces share no clock."""
+        """Check the majorities of all elections. Without a shared clock, this has to wait until all votes are read."""
         if not self._cluster.has_clock:
             for leader in self._leaders.values():
-                self._check_elected(leader)
+                self._check_majority(leader)

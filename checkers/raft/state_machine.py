@@ -4,22 +4,25 @@ from bisect import bisect_left
 
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.elections import Elections
-from splitbrain.checkers.raft.entries import FirstRecords, Terms
+from splitbrain.checkers.raft.entries import FirstSeenTable, TermStarts
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.trace import Record
 from splitbrain.checkers.raft.violations import Finding
 
 
-class Execution:
-    """All entries that were applied, and the times at which entries were committed."""
+class StateMachines:
+    """Tracks the applied entries and the commit times, and checks the records about state machines and clients."""
 
-    def __init__(self, cluster: ClusterState, terms: Terms, elections: Elections, replication: Replication) -> None:
+    def __init__(
+        self, cluster: ClusterState, terms: TermStarts, elections: Elections, replication: Replication
+    ) -> None:
         self._cluster = cluster
         self._terms = terms
         self._elections = elections
         self._replication = replication
-        self._applied = FirstRecords()  # hash and state hash
-        self._hashes_only, self._terms_only = FirstRecords(), FirstRecords()  # of records that say less
+        self._applied = FirstSeenTable()  # hash and state hash
+        # for records that lack `state_hash`, or both hashes
+        self._hashes_only, self._terms_only = FirstSeenTable(), FirstSeenTable()
         self._refused: dict[tuple[int, int], int] = {}
         self._sessions: dict[int, tuple[int, int, int]] = {}  # the latest sequence number, its outcome and place
         self._commit_times: list[int] = []
@@ -43,12 +46,12 @@ class Execution:
         else:
             table, entry = self._hashes_only if record.state_hash is None else self._applied, record.hash
         state = record.state_hash if table is self._applied else 0
-        other = table.other(record.index, entry, state or 0, record.place)
+        other = table.add_or_find_conflict(record.index, entry, state or 0, record.place)
         if other is None:
             return
         other_entry, _, place = other
-        found = Finding.OTHER_ENTRY_APPLIED if other_entry != entry else Finding.OTHER_STATE
-        self._cluster.report(found, (place, record.place), node=node.name, entry=record.index)
+        finding = Finding.OTHER_ENTRY_APPLIED if other_entry != entry else Finding.OTHER_STATE
+        self._cluster.report(finding, (place, record.place), node=node.name, entry=record.index)
 
     def snapshot(self, node: NodeState, record: Record) -> None:
         """Check a durable snapshot. The node restarts from it, and no longer needs earlier entries."""
@@ -56,28 +59,28 @@ class Execution:
         self._replication.save(node, record)
         node.snapshot = record.index
         if self._cluster.has_clock:
-            held_by_all = min(other.snapshot for other in self._cluster.nodes)
-            self._replication.forget(held_by_all)
-            self._applied.forget(held_by_all)
+            min_snapshot = min(other.snapshot for other in self._cluster.nodes)
+            self._replication.forget(min_snapshot)
+            self._applied.forget(min_snapshot)
 
     def install(self, node: NodeState, record: Record) -> None:
-        """Check a leader's snapshot, not durable yet. Later entries stay if the log has the snapshot's last one."""
+        """Check a leader's snapshot, which is not durable yet. Later entries stay if the log has its last entry."""
         index, term = record.index, record.entry_term or 0
         if index < node.applied:
             facts = {"node": node.name, "applied": node.applied, "entry": index}
             self._cluster.report(Finding.WENT_BACK_TO_SNAPSHOT, (node.place, record.place), **facts)
         self._compare_state(node, record)
         node.applied = index
-        held = self._terms.at(index, node.last_term) if index <= node.last else 0
-        if held == term or (held is None and record.last > index):
+        log_term = self._terms.at(index, node.last_term) if index <= node.last else 0
+        if log_term == term or (log_term is None and record.last > index):
             return
         if record.last > index:
             facts = {"node": node.name, "last": record.last, "entry": index}
             self._cluster.report(Finding.CONFLICT_WITH_SNAPSHOT, (node.place, record.place), **facts)
-        node.last, node.last_term, node.saved = index, term, min(node.saved, index)
+        node.last, node.last_term, node.durable_index = index, term, min(node.durable_index, index)
 
     def reply(self, node: NodeState, record: Record) -> None:
-        """Check that commands, the last of them in this entry, were applied before their clients got a reply."""
+        """Check that a reply, which covers the commands up to `record.index`, was sent only after they were applied."""
         index, applied = record.index, self._applied.at(record.index)[0]
         if index > node.applied:
             places = (self._replication.place(index), record.place)
@@ -89,7 +92,7 @@ class Execution:
             self._compare_outcome(node, record, session, sequence, outcome)
 
     def _compare_outcome(self, node: NodeState, record: Record, session: int, sequence: int, outcome: int) -> None:
-        """Check that a session's latest command, if it comes again, is answered as before."""
+        """Check that a retry of a session's latest command gets the same outcome as the first attempt."""
         latest, first_outcome, place = self._sessions.get(session, (-1, 0, 0))
         if sequence > latest:
             self._sessions[session] = sequence, outcome, record.place
@@ -98,7 +101,7 @@ class Execution:
             self._cluster.report(Finding.TWO_OUTCOMES, (place, record.place), **facts)
 
     def refuse(self, node: NodeState, record: Record) -> None:
-        """Check that a command which a client was told had failed is never applied, earlier or later, by any node."""
+        """Check that a command reported to its client as failed is never applied by any node, earlier or later."""
         entry = record.index, record.entry_term or 0
         self._refused[entry] = record.place
         if self._applied.at(record.index)[0] == self._replication.hash_of(*entry) != 0:
@@ -109,14 +112,14 @@ class Execution:
 
     def read(self, node: NodeState, record: Record) -> None:
         """Check that reads were served from a state with everything that was committed before they arrived."""
-        places = (self._elections.won(record.term), record.place)
+        places = (self._elections.election_place(record.term), record.place)
         if node.reads == "local":
             return  # stale on purpose
         if node.reads == "quorum" and record.asked_round is not None and (record.round or 0) <= record.asked_round:
             self._cluster.report(Finding.READ_UNCONFIRMED, places, node=node.name)
         elif node.reads == "quorum" and not _is_answered_by_majority(node, record):
             self._cluster.report(Finding.READ_CONFIRMED_BY_FEW, places, node=node.name, names=record.answered_by)
-        if record.role == "leader" and node.led_term != record.term:
+        if record.role == "leader" and node.last_commit_term != record.term:
             self._cluster.report(Finding.READ_TOO_EARLY, places, node=node.name, term=record.term)
         if self._cluster.has_clock and record.asked_ns is not None:
             before = bisect_left(self._commit_times, record.asked_ns)
@@ -124,7 +127,7 @@ class Execution:
                 facts = {"node": node.name, "applied": node.applied, "entry": commit.index}
                 self._cluster.report(Finding.READ_BEFORE_APPLYING, (commit.place, record.place), **facts)
 
-    def committed(self, record: Record) -> None:
+    def record_commit(self, record: Record) -> None:
         """Record a commit index that is the highest of its term so far."""
         if not self._commits or record.index > self._commits[-1].index:
             self._commit_times.append(record.time_ns)
@@ -132,7 +135,7 @@ class Execution:
 
 
 def _is_answered_by_majority(node: NodeState, read: Record) -> bool:
-    """Return whether those who answered, if they are named, were a majority at some time since the read came in."""
+    """Return whether the confirming nodes, if listed, were a majority of any configuration since the read arrived."""
     if read.answered_by is None:
         return True
     answered = {node.name, *read.answered_by}

@@ -1,7 +1,7 @@
-"""Read the traces of Raft nodes, merged into one sequence.
+"""Read the traces of Raft nodes, and merge them into one sequence of records (trace events).
 
-Handles lines torn by a kill, and detects damage. Not responsible for the meaning of records. docs/raft-traces.md
-describes the format.
+This module tolerates lines torn by a kill and detects corruption, but does not interpret records. The format is
+described in docs/raft-traces.md.
 """
 
 from bisect import bisect_right
@@ -14,9 +14,9 @@ from typing import Literal
 
 import msgspec
 
-_BLOCK_BYTES = 1 << 16  # what fits into a processor's cache is read a fifth faster
-_LONGEST_LINE_BYTES = 1 << 20
-_DAMAGE = (msgspec.MsgspecError, UnicodeDecodeError)
+_BLOCK_BYTES = 1 << 16  # a block that fits into the CPU cache is read about 20% faster
+_MAX_LINE_BYTES = 1 << 20
+_DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError)
 _ABSENT = -1
 
 REQUIRED: Mapping[str, tuple[str, ...]] = {
@@ -26,8 +26,8 @@ REQUIRED: Mapping[str, tuple[str, ...]] = {
     "vote": ("candidate", "vote_term"),
     "config": ("index", "config"),
 }
-"""The fields that each kind of record needs. A default in their place would look like a violation."""
-_RARE = frozenset({"vote", "config"})
+"""The fields that each kind of record needs. If one were missing, its default would look like a violation."""
+_ALWAYS_VALIDATED = frozenset({"vote", "config"})
 
 
 class TraceError(Exception):
@@ -35,9 +35,13 @@ class TraceError(Exception):
 
 
 class Record(msgspec.Struct, gc=False, kw_only=True):
-    """One transition of a node. `place` is not in the file: it encodes the node and the line; see `Traces.where`."""
+    """A trace event: one state transition of a node.
 
-    # In the order of the file, which makes reading a fifth faster.
+    `place` is not read from the file. It locates the record as `line * number of traces + trace number`, and 0 means no
+    record; `Traces.where` decodes it.
+    """
+
+    # The fields are in the order of the file, which makes decoding about 20% faster.
     node: str = ""
     boot: int = 0
     seq: int = 0
@@ -73,7 +77,7 @@ _time = attrgetter("time_ns")
 
 
 class Traces:
-    """The traces of several nodes, each a file."""
+    """The traces of several nodes, one file per node."""
 
     def __init__(self, files: Mapping[str, Path]) -> None:
         self.nodes = tuple(files)
@@ -81,23 +85,23 @@ class Traces:
         self._decoder = msgspec.json.Decoder(Record)
 
     def open(self) -> tuple[str | None, Iterator[Batch]]:
-        """Return the clock that all nodes share, if there is one, and all records. Raises TraceError, also on the way.
+        """Return the clock that all nodes share, or None, and an iterator over all records. Both raise TraceError.
 
-        The records come by time if there is a clock, else node after node; those of one node are always in order.
-        O(records log nodes), and a few megabytes of each file are held at a time.
+        Records are merged by time if there is a shared clock, and otherwise come node by node. Each node's records are
+        always in order. O(records log nodes); a few megabytes of each file are in memory at a time.
         """
         streams = [self._read(number) for number in range(len(self.nodes))]
-        firsts = [next(stream) for stream in streams]
-        clocks = {batch[0].clock for batch in firsts}
-        whole = [chain([first], stream) for first, stream in zip(firsts, streams, strict=True)]
+        first_batches = [next(stream) for stream in streams]
+        clocks = {batch[0].clock for batch in first_batches}
+        full_streams = [chain([first], stream) for first, stream in zip(first_batches, streams, strict=True)]
         if len(clocks) == 1 and (clock := clocks.pop()) is not None:
-            return clock, _merge(whole)
-        return None, chain.from_iterable(whole)
+            return clock, _merge(full_streams)
+        return None, chain.from_iterable(full_streams)
 
     def ends_at(self, node: str) -> int:
-        """Return the time of the node's last record. Traces are fetched one by one, from nodes that still run."""
+        """Return the time of the node's last record. It varies, as traces are fetched in turn from running nodes."""
         with self._files[self.nodes.index(node)].open("rb") as file:
-            file.seek(max(0, file.seek(0, SEEK_END) - _LONGEST_LINE_BYTES))
+            file.seek(max(0, file.seek(0, SEEK_END) - _MAX_LINE_BYTES))
             return self._decode_line(file.read().split(b"\n")[-2]).time_ns
 
     def where(self, place: int) -> tuple[str, int]:
@@ -109,66 +113,75 @@ class Traces:
         """Return the line of a record. O(file)."""
         line, number = divmod(place, len(self.nodes))
         with self._files[number].open("rb") as file:
-            return next(text for at, text in enumerate(file, 1) if at == line).decode(errors="replace").rstrip()
+            return (
+                next(text for line_number, text in enumerate(file, 1) if line_number == line)
+                .decode(errors="replace")
+                .rstrip()
+            )
 
     def _read(self, number: int) -> Iterator[Batch]:
         node, step, place, time_ns = self.nodes[number], len(self.nodes), number, 0
-        timed: tuple[str, ...] = ()
+        time_fields: tuple[str, ...] = ()
         try:
-            for lines in _blocks(self._files[number]):
-                batch, damage = self._decode(lines)
+            for lines in _read_blocks(self._files[number]):
+                batch, decode_error = self._decode(lines)
                 for record in batch:
                     record.place = place = place + step
                     if record.clock is not None:
-                        timed = ("time_ns",)
-                    if record.index < 0 or record.entry_term is None or record.time_ns < 0 or record.kind in _RARE:
-                        _require(record, (*REQUIRED.get(record.kind, ()), *timed), node, place // step)
+                        time_fields = ("time_ns",)
+                    if (
+                        record.index < 0
+                        or record.entry_term is None
+                        or record.time_ns < 0
+                        or record.kind in _ALWAYS_VALIDATED
+                    ):
+                        _require_fields(record, (*REQUIRED.get(record.kind, ()), *time_fields), node, place // step)
                     if record.time_ns < time_ns:
-                        record.time_ns = time_ns  # a machine that was restarted counts anew
+                        record.time_ns = time_ns  # the clock of a rebooted machine starts again
                     time_ns = record.time_ns
                 if batch:
                     yield batch
-                if damage:
-                    raise damage
+                if decode_error:
+                    raise decode_error
         except OSError as error:
             raise TraceError(f"the trace of {node} cannot be read: {error.strerror}") from error
-        except _DAMAGE as error:
+        except _DECODE_ERRORS as error:
             raise TraceError(f"the trace of {node} is damaged after line {place // step}: {error}") from error
         if place == number:
             raise TraceError(f"the trace of {node} is empty")
 
     def _decode(self, lines: bytes) -> tuple[Batch, Exception | None]:
-        """Return the records up to the first line that is none, and what is wrong with that."""
+        """Decode the records up to the first malformed line. Return them, and that line's error if there is one."""
         batch: Batch = []
         try:
             return self._decoder.decode_lines(lines), None
-        except _DAMAGE:
+        except _DECODE_ERRORS:
             try:
                 for line in lines.split(b"\n")[:-1]:
                     batch.append(self._decode_line(line))
-            except _DAMAGE as error:
+            except _DECODE_ERRORS as error:
                 return batch, error
         return batch, None
 
     def _decode_line(self, line: bytes) -> Record:
-        """Return the record of a line. A kill may tear one in mid-write; then the next life begins on the same line."""
+        """Decode one line. If a kill tore it, it continues with the boot record of the restart, which is returned."""
         try:
             return self._decoder.decode(line)
-        except _DAMAGE:
-            begun = line.rfind(b'{"')
-            if begun <= 0 or (record := self._decoder.decode(line[begun:])).kind != "boot":
+        except _DECODE_ERRORS:
+            start = line.rfind(b'{"')
+            if start <= 0 or (record := self._decoder.decode(line[start:])).kind != "boot":
                 raise
             return record
 
 
-def _require(record: Record, fields: Iterable[str], node: str, line: int) -> None:
+def _require_fields(record: Record, fields: Iterable[str], node: str, line: int) -> None:
     for field in fields:
         if getattr(record, field) in (None, _ABSENT):
             raise TraceError(f"the {record.kind} record in line {line} of the trace of {node} lacks `{field}`")
 
 
-def _blocks(path: Path) -> Iterator[bytes]:
-    """Yield the file in blocks of whole lines. A last line without its end was torn: nothing depended on it yet."""
+def _read_blocks(path: Path) -> Iterator[bytes]:
+    """Yield the file in blocks of whole lines. An unterminated last line is dropped: nothing depended on it yet."""
     rest = b""
     with path.open("rb") as file:
         while block := file.read(_BLOCK_BYTES):
@@ -176,14 +189,14 @@ def _blocks(path: Path) -> Iterator[bytes]:
             if end:
                 yield rest + block[:end]
                 rest = block[end:]
-            elif len(rest) >= _LONGEST_LINE_BYTES:
-                raise msgspec.DecodeError(f"a line of more than {_LONGEST_LINE_BYTES} bytes")
+            elif len(rest) >= _MAX_LINE_BYTES:
+                raise msgspec.DecodeError(f"a line of more than {_MAX_LINE_BYTES} bytes")
             else:
                 rest += block
 
 
 def _merge(streams: Iterable[Iterator[Batch]]) -> Iterator[Batch]:
-    """Yield the records of all streams by time. What one stream has at one time stays in its order."""
+    """Merge the streams by time. Records of one stream with equal times keep their order."""
     heads: dict[Iterator[Batch], Batch] = {stream: [] for stream in streams}
     while heads:
         for stream in [stream for stream, head in heads.items() if not head]:

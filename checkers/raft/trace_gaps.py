@@ -1,11 +1,11 @@
-"""What traces leave out, and what therefore cannot be concluded from them, neither for the nodes nor against them."""
+"""Detect information that is missing from traces, so that it causes neither a valid verdict nor a false violation."""
 
 from collections.abc import Collection, Iterator, Mapping
 
 from splitbrain.checkers.raft.trace import Batch
 from splitbrain.checkers.raft.violations import Finding
 
-_KINDS: Mapping[str, tuple[Finding, ...]] = {
+_EXPECTED_KINDS: Mapping[str, tuple[Finding, ...]] = {
     "vote": (Finding.ELECTED_BY_FEW,),
     "become_leader": (),
     "append": (Finding.ELECTED_WITHOUT_ENTRY, Finding.CONFLICT_WITH_SNAPSHOT, Finding.REPLIED_FOR_OTHER_ENTRY),
@@ -13,14 +13,14 @@ _KINDS: Mapping[str, tuple[Finding, ...]] = {
     "commit": (Finding.READ_TOO_EARLY, Finding.TWO_CHANGES),
     "apply": (Finding.REPLIED_BEFORE_APPLYING, Finding.READ_BEFORE_APPLYING),
 }
-"""The records that every working cluster makes, and what their absence would be mistaken for."""
+"""The kinds of records that every working cluster writes, and the false findings that their absence would cause."""
 
-_NAMING: Mapping[str, Finding] = {
+_NODE_NAME_FIELDS: Mapping[str, Finding] = {
     "candidate": Finding.ELECTED_BY_FEW,
     "acked_to": Finding.FOLLOWED_ANOTHER,
     "answered_by": Finding.READ_CONFIRMED_BY_FEW,
 }
-"""The fields that name other nodes, and what an address or a number in place of a name would be mistaken for."""
+"""The fields that name other nodes, and the false finding that an address or ID instead of a name would cause."""
 
 _NEED_EXACT_STATES = (
     Finding.TERM_WENT_BACK,
@@ -28,17 +28,17 @@ _NEED_EXACT_STATES = (
     Finding.COMMIT_WENT_BACK,
     Finding.COMMITTED_BEYOND_LOG,
 )
-"""In the first version's traces, which have `persist` in place of `save`, a record may show a later state."""
+"""Unreliable in the first version's traces, which have `persist` instead of `save`: a record may show a later state."""
 
 
-class Coverage:
-    """What the traces of these nodes have shown so far."""
+class TraceGaps:
+    """Tracks which kinds of records and which optional fields the traces contain."""
 
     def __init__(self, nodes: Collection[str]) -> None:
         self._kinds: set[str] = set()
         self._traced = set(nodes)
         self._voters: set[str] = set()
-        self._named: dict[str, set[str]] = {field: set() for field in _NAMING}
+        self._named: dict[str, set[str]] = {field: set() for field in _NODE_NAME_FIELDS}
         self._shows_votes = self._lacks_hash = self._lacks_state_hash = False
 
     def observe(self, batch: Batch) -> None:
@@ -58,29 +58,29 @@ class Coverage:
             if record.answered_by:
                 self._named["answered_by"].update(record.answered_by)
 
-    def gaps(self, found: Collection[Finding]) -> Iterator[str]:
-        """Yield what keeps the traces from proving that the invariants hold, given what the rules have found."""
+    def describe(self, findings: Collection[Finding]) -> Iterator[str]:
+        """Yield a message for each gap that prevents a valid verdict, given the findings of the rules."""
         if missing := self._missing_kinds():
             yield f"no trace has a record of the kind {' or '.join(missing)}"
         if not self._voters:
             yield "no record names the voters in `config`"
-        if untraced := self._untraced(self._voters):
+        if untraced := self._names_without_trace(self._voters):
             yield f"the voter {untraced[0]} has no trace; directories must have the names that `config` has"
-        for field, finding in _NAMING.items():
-            if finding in found and self._is_misnamed(field):
+        for field, finding in _NODE_NAME_FIELDS.items():
+            if finding in findings and self._is_misnamed(field):
                 yield f"`{field}` names {min(self._named[field])}, which has no trace; use the names of the directories"
         if self._lacks_hash:
             yield "append or apply records lack `hash`, so Log Matching and State Machine Safety are undecided"
         if self._lacks_state_hash:
             yield "apply records lack `state_hash`, so Deterministic State Machines is undecided"
 
-    def unfounded(self) -> Iterator[Finding]:
-        """Yield what the rules may find only because something was not traced."""
+    def unreliable_findings(self) -> Iterator[Finding]:
+        """Yield the findings that may be caused by a gap in the traces rather than by a real violation."""
         for kind in self._missing_kinds():
-            yield from _KINDS[kind]
+            yield from _EXPECTED_KINDS[kind]
         if not self._voters:
             yield from (Finding.ELECTED_BY_FEW, Finding.COMMITTED_BY_FEW)
-        yield from (finding for field, finding in _NAMING.items() if self._is_misnamed(field))
+        yield from (finding for field, finding in _NODE_NAME_FIELDS.items() if self._is_misnamed(field))
         if not self._shows_votes:
             yield Finding.VOTE_LOST
         if self._lacks_hash:
@@ -89,17 +89,17 @@ class Coverage:
             yield from _NEED_EXACT_STATES
 
     def notes(self) -> Iterator[str]:
-        """Yield what was not checked besides the gaps."""
+        """Yield a note for each check that was skipped but does not prevent a valid verdict."""
         if "vote" in self._kinds and not self._shows_votes:
             yield "not checked, since no record has the field `vote`: whether a restarted node remembers its vote"
 
     def _is_misnamed(self, field: str) -> bool:
         """Return whether the field has names, but never that of a traced node."""
-        return 0 < len(self._named[field]) == len(self._untraced(self._named[field]))
+        return 0 < len(self._named[field]) == len(self._names_without_trace(self._named[field]))
 
-    def _untraced(self, names: Collection[str]) -> list[str]:
+    def _names_without_trace(self, names: Collection[str]) -> list[str]:
         return sorted(name for name in names if name.partition("/")[0] not in self._traced)
 
     def _missing_kinds(self) -> list[str]:
         seen = self._kinds | {"save"} if "persist" in self._kinds else self._kinds
-        return [kind for kind in _KINDS if kind not in seen]
+        return [kind for kind in _EXPECTED_KINDS if kind not in seen]

@@ -1,7 +1,7 @@
-"""Everything that the rules can find: the invariant that is violated, and how that is said.
+"""The violations that the rules can find: the invariant that each one breaks, and its message.
 
-A finding's `rule` is part of signatures, by which failures are recognised across versions: baselines keep it, so it
-never changes. Its sentence may.
+A finding's `rule` is part of the signature that identifies a failure across versions. Baselines store it, so it must
+never change. The sentence may.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,9 +36,9 @@ class Property(Enum):
 
 
 class Finding(Enum):
-    """A violated property, the rule by which signatures name it, and the sentence that explains it.
+    """A violated property, the rule that identifies it in signatures, and the sentence that explains it.
 
-    Both texts may take in facts: `{node}`, for instance. `{names}` is a list of nodes.
+    Both strings are templates for facts such as `{node}`. `{names}` is a list of nodes.
     """
 
     TWO_VOTES = (
@@ -140,7 +140,7 @@ class Finding(Enum):
     READ_CONFIRMED_BY_FEW = (
         Property.FRESH_READS,
         "Linearizable Reads served a read that no majority had confirmed",
-        "{node} served a read that only {names} had confirmed, which is no majority",
+        "{node} served a read that only {names} had confirmed, which is not a majority",
     )
     READ_TOO_EARLY = (
         Property.FRESH_READS,
@@ -166,7 +166,7 @@ class Finding(Enum):
         Property.OVERLAPPING_MAJORITIES,
         "Overlapping Majorities changed the voters so that two majorities need not share a member",
         "{node} changed the voters from {before} to {voters} in entry {entry}, "
-        "so that a majority of the one need not share a member with one of the other",
+        "so that an old and a new majority need not share a member",
     )
     COMMITTED_REMOVED = (
         Property.COMMITTED_STAYS,
@@ -238,7 +238,7 @@ class Finding(Enum):
     TWO_OUTCOMES = (
         Property.EXECUTED_ONCE,
         "Commands Execute Once answered a repeated command with another outcome",
-        "{node} answered command {sequence} of session {session}, which came again, with another outcome",
+        "{node} answered a retry of command {sequence} of session {session} with a different outcome",
     )
 
     @property
@@ -246,7 +246,7 @@ class Finding(Enum):
         return self.value[0]
 
     def rule(self, facts: Mapping[str, object]) -> str:
-        """Return the rule as signatures have it: of `names`, it has only how many there are."""
+        """Return the rule for a signature. It reflects the number of `names`, but not the names themselves."""
         names = _names(facts)
         return self.value[1].format_map({"names": "and " * (len(names) - 1) if names else "nobody "})
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from textwrap import shorten, wrap
 
-from splitbrain.checkers.result import MOST_ROWS, Dependency, IsolationAnomaly
+from splitbrain.checkers.result import MAX_ROWS, Dependency, IsolationAnomaly
 from splitbrain.checkers.svg.history import STYLE, WIDTH, escape
 
 _LEFT, _ARROW, _BOX, _GAP, _LINE, _CHARACTERS = 56, 96, 48, 48, 20, 115
@@ -24,8 +24,8 @@ def cycle_svg(anomaly: IsolationAnomaly) -> str:
             parts.append(_text(8, top, line, "verdict"))
         top += _LINE // 2 + 4
         names = [edge.before for edge in cycle] or [one.name for one in anomaly.window]
-        parts += _arrows(cycle[:MOST_ROWS], top, is_whole=len(cycle) <= MOST_ROWS)
-        for name in names[:MOST_ROWS]:
+        parts += _arrows(cycle[:MAX_ROWS], top, is_whole=len(cycle) <= MAX_ROWS)
+        for name in names[:MAX_ROWS]:
             parts += _box(anomaly, name, top)
             top += _BOX + (_GAP if cycle else _LINE)
     label = escape(f"{anomaly.title}: {anomaly.sentence}")
@@ -37,7 +37,7 @@ def cycle_svg(anomaly: IsolationAnomaly) -> str:
 def _sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Dependency]]]:
     if anomaly.cases:
         return [(f"{anomaly.title}, if {case.supposing}:", case.cycle) for case in anomaly.cases[:1]] + [
-            (f"And if {case.supposing}:", case.cycle) for case in anomaly.cases[1:MOST_ROWS]
+            (f"And if {case.supposing}:", case.cycle) for case in anomaly.cases[1:MAX_ROWS]
         ]
     if anomaly.cycle:
         return [(f"{anomaly.title}: each of {len(anomaly.cycle)} transactions must precede the next", anomaly.cycle)]

@@ -10,14 +10,14 @@ from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from splitbrain.checkers.history import History, Status
-from splitbrain.checkers.history.display import one_line, shown, shown_key
-from splitbrain.checkers.history.display_times import Times, TimeSpan
-from splitbrain.checkers.history.values import plain
+from splitbrain.checkers.history.display import format_key, format_value, one_line
+from splitbrain.checkers.history.display_times import TimeFormatter, TimeSpan
+from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_operation
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.transactions import TransactionStep, parsed, recorded_steps
+from splitbrain.checkers.models.transactions import TransactionStep, parse_steps, recorded_steps
 from splitbrain.checkers.models.type_mismatch import MistypedReply
-from splitbrain.checkers.result import MOST_ROWS, Case, Dependency, IsolationAnomaly, Transaction
+from splitbrain.checkers.result import MAX_ROWS, Case, Dependency, IsolationAnomaly, Transaction
 from splitbrain.checkers.transactions import levels
 from splitbrain.checkers.transactions.kernels import dependencies
 from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
@@ -97,7 +97,7 @@ class Proofs:
     def _anomaly(
         self, name: str, common_name: str, sentence: str, forbidding: Iterable[Level], involved: Iterable[int]
     ) -> IsolationAnomaly:
-        steps = {place: self._all.steps(place) for place in sorted([*dict.fromkeys(involved)][:MOST_ROWS])}
+        steps = {place: self._all.steps(place) for place in sorted([*dict.fromkeys(involved)][:MAX_ROWS])}
         title = name.replace("lost-update", "G-single")
         common_name = common_name if title == name else "lost update"
         return IsolationAnomaly(
@@ -117,11 +117,13 @@ class Proofs:
         for step, other in enumerate(self._all.loops.writable_view(table.key)):
             if other == key and table.action[step] == dependencies.WRITE:
                 written = self._all.step(step).value
-                _require(written != value, f"nobody wrote {shown(value)}")
+                _require(written != value, f"nobody wrote {format_value(value)}")
                 if str(written) == str(value):
                     where = self._all.history.where(self._all.operation(self._all.owner(read)))
-                    raise ModelError(f"{where}: {shown(written)} was read as {shown(value)}; record both in one type")
-        return f"{self._read(read, position)}, but nobody {self._wrote} {shown(value)}"
+                    raise ModelError(
+                        f"{where}: {format_value(written)} was read as {format_value(value)}; record both in one type"
+                    )
+        return f"{self._read(read, position)}, but nobody {self._wrote} {format_value(value)}"
 
     def _incompatible(self, read: int, other: int) -> str:
         pairs = zip(self._values(read), self._values(other), strict=False)
@@ -133,21 +135,27 @@ class Proofs:
         values, (_, key, value), writer = self._values(read), self._all.step(write), self._all.owner(write)
         own = [step.value for step in self._all.steps(writer) if step.action != "r" and step.key == key]
         earlier, later = own[: own.index(value)], own[own.index(value) + 1 :]
-        it, did = shown(value), f"{_name(writer)} {self._wrote} {shown(value)}"
+        it, did = format_value(value), f"{_name(writer)} {self._wrote} {format_value(value)}"
         if flaw == dependencies.INTERNAL:
             before = own[: own.index(self._all.step(self._all.versions.previous[read]).value) + 1]
             before = before if self._are_lists else before[-1:]
-            sentence = f"{self._read(read)} after it {self._wrote} {shown(before)[1:-1]} itself"
+            sentence = f"{self._read(read)} after it {self._wrote} {format_value(before)[1:-1]} itself"
             return _require(list(values[-len(before) :]) != before, sentence)
         position = values.index(value)
         ahead = set(values[:position])
         holds, why = {
             dependencies.DUPLICATE: (values.count(value) > 1, f"which has {it} twice, but {did} once"),
             dependencies.FUTURE: (writer == self._all.owner(read) and write > read, f"before {did} itself"),
-            dependencies.REORDERED: (any(one in ahead for one in later), f"but {did} before {shown(later)[1:-1]}"),
+            dependencies.REORDERED: (
+                any(one in ahead for one in later),
+                f"but {did} before {format_value(later)[1:-1]}",
+            ),
             dependencies.ABORTED: (self._all.operation(writer).status == "fail", f"but {did} and failed"),
-            dependencies.INTERMEDIATE: (own[-1] not in values, f"but {did} and then {shown(own[-1])}"),
-            dependencies.TORN: (any(one not in ahead for one in earlier), f"but {did} after {shown(earlier)[1:-1]}"),
+            dependencies.INTERMEDIATE: (own[-1] not in values, f"but {did} and then {format_value(own[-1])}"),
+            dependencies.TORN: (
+                any(one not in ahead for one in earlier),
+                f"but {did} after {format_value(earlier)[1:-1]}",
+            ),
         }[flaw]
         return _require(holds, f"{self._read(read, position)}, {why}")
 
@@ -169,7 +177,7 @@ class Proofs:
             holds, why = {WW: self._overwrote, WR: self._saw, RW: self._missed}[link.kind](link)
             holds &= key == self._all.step(link.after_step).key and self._all.owner(link.after_step) == link.after
         _require(holds and before != after and "fail" not in (first.status, second.status), why)
-        return Dependency(before, after, _KINDS[link.kind], plain(key), one_line(why))
+        return Dependency(before, after, _KINDS[link.kind], to_json_value(key), one_line(why))
 
     def _overwrote(self, link: Link) -> tuple[bool, str]:
         earlier, later = self._all.step(link.before_step), self._all.step(link.after_step)
@@ -217,7 +225,7 @@ class Proofs:
         return self._position_cache[read]
 
     def _write(self, write: int) -> str:
-        return f"{_name(self._all.owner(write))} {self._wrote} {shown(self._all.step(write).value)}"
+        return f"{_name(self._all.owner(write))} {self._wrote} {format_value(self._all.step(write).value)}"
 
     def _read(self, read: int, around: int | None = None) -> str:
         step = self._all.step(read)
@@ -226,7 +234,7 @@ class Proofs:
 
 def of_corrupt_read(history: History, are_lists: bool, reply: MistypedReply) -> IsolationAnomaly:
     """Return the anomaly of a read whose value has a type that nobody wrote."""
-    place, steps = history.place_of(reply.operation), parsed(recorded_steps(reply.operation), are_lists)
+    place, steps = history.place_of(reply.operation), parse_steps(recorded_steps(reply.operation), are_lists)
     name = _FLAWS[dependencies.GARBAGE][0]
     for step in steps:
         values = step.value if are_lists and isinstance(step.value, tuple) else (step.value,)
@@ -239,14 +247,14 @@ def of_corrupt_read(history: History, are_lists: bool, reply: MistypedReply) -> 
                 rules_out=[level.name for level in LEVELS],
                 window=_window(history, are_lists, {place: steps}),
             )
-    raise AssertionError(f"the history does not confirm that {_name(place)} read {shown(reply.value)}")
+    raise AssertionError(f"the history does not confirm that {_name(place)} read {format_value(reply.value)}")
 
 
 def _window(history: History, are_lists: bool, steps: Mapping[int, Sequence[TransactionStep]]) -> list[Transaction]:
     """Return the transactions at these places, given the steps of each."""
     operations = {place: history.operations[place] for place in steps}
     span = TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
-    times = Times(operations.values(), span)
+    times = TimeFormatter(operations.values(), span)
     return [
         Transaction(
             name=_name(place),
@@ -258,7 +266,7 @@ def _window(history: History, are_lists: bool, steps: Mapping[int, Sequence[Tran
 
 
 def _text(steps: Sequence[TransactionStep], are_lists: bool, status: Status) -> str:
-    texts = [f"{step.action} {shown_key(step.key)} {_value(step, are_lists)}" for step in steps[:_MOST_STEPS]]
+    texts = [f"{step.action} {format_key(step.key)} {_value(step, are_lists)}" for step in steps[:_MOST_STEPS]]
     more = f"; ... {len(steps) - _MOST_STEPS} more" if len(steps) > _MOST_STEPS else ""
     outcome = {"ok": "", "fail": " (failed)", "info": " (no answer)"}[status]
     return one_line("; ".join(texts) + more + outcome)
@@ -270,10 +278,10 @@ def _value(step: TransactionStep, are_lists: bool, around: int | None = None) ->
     if value is UNSET:
         return "?"
     if step.action != "r" or not (are_lists and isinstance(value, tuple)) or len(value) <= _LONGEST_LIST:
-        return shown(value)
+        return format_value(value)
     end = len(value) if around is None else min(around + 2, len(value))
     begin = max(end - 3, 0)
-    return f"[{'..., ' * (begin > 0)}{shown(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
+    return f"[{'..., ' * (begin > 0)}{format_value(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
 
 
 def _name(transaction: int) -> str:
@@ -281,7 +289,7 @@ def _name(transaction: int) -> str:
 
 
 def _key(step: TransactionStep) -> str:
-    return f"key {step.key}" if type(step.key) is int else shown_key(step.key)
+    return f"key {step.key}" if type(step.key) is int else format_key(step.key)
 
 
 def _suffix(links: Iterable[Link]) -> str:

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import msgspec
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import OK
 from splitbrain.checkers.jit.backend import Backend, Integers
@@ -48,7 +48,7 @@ def check_isolation(
     unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
         transactions = Transactions(history, model == LIST_APPEND, loops, meter)
-    except SpentError as spent:
+    except BudgetExceededError as spent:
         return replace(unknown, reason=f"{spent} before the dependencies were known")
     table = transactions.table
     if not any(table.status[owner] == OK for owner in table.transaction):
@@ -85,13 +85,13 @@ class _Findings:
             if self._is_open(READ_UNCOMMITTED if level is STRICT_SERIALIZABLE else level):
                 try:
                     self._decide(level)
-                except SpentError as spent:
+                except BudgetExceededError as spent:
                     self._given_up[level] = str(spent)
         may_have_failed = any(status != OK for status in transactions.loops.writable_view(transactions.table.status))
         if not self._witnesses and (self._is_open(READ_UNCOMMITTED) or may_have_failed):
             try:
                 self._allow_dirty_reads()
-            except SpentError as spent:
+            except BudgetExceededError as spent:
                 self._given_up[READ_UNCOMMITTED] = str(spent)
 
     def _allow_dirty_reads(self) -> None:

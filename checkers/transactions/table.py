@@ -4,15 +4,15 @@ from array import array
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import Meter, SpentError, paced
+from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.columnar.events import FAIL, INFO, TYPES, Numbers
-from splitbrain.checkers.history.columnar.lazy_json import TextTable
+from splitbrain.checkers.history.columnar.events import FAIL, INFO, TYPES, Interner
+from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.transactions import TransactionStep, steps_of
+from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
 from splitbrain.checkers.transactions.kernels import dependencies, json_scan
 from splitbrain.checkers.transactions.kernels.dependencies import (
     FLAWS,
@@ -30,13 +30,14 @@ _EDGES_A_STEP = 3
 
 
 def require_budget(meter: Meter, size: int = 0) -> None:
-    """Raise SpentError if time is over, or if so many more bytes are too many."""
+    """Raise BudgetExceededError if time is over, or if so many more bytes are too many."""
     if not (meter.spend(0, size) and meter.read_clock()):
-        raise SpentError(meter.exhausted)
+        raise BudgetExceededError(meter.exhausted)
 
 
 class Transactions:
-    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or SpentError.
+    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or
+    BudgetExceededError.
 
     If `dirty`, they are those of read-uncommitted, where a read does not prove that its writer committed. So every
     transaction without an answer counts as failed, which leaves the fewest dependencies.
@@ -48,7 +49,7 @@ class Transactions:
         scanned = _scanned(history, loops) if are_lists else None
         self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
         require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
-        for transaction in paced(range(len(history) if dirty else 0)):
+        for transaction in interruptible(range(len(history) if dirty else 0)):
             if table.status[transaction] == INFO:
                 table.status[transaction] = FAIL
         self._require_unique(*loops.compile(dependencies.resolve)(table, dirty))
@@ -78,7 +79,7 @@ class Transactions:
             _, key, value = self.step(second)
             other = "" if self.table.are_lists else ", or use the model multi-register"
             raise ModelError(
-                f"{here}: {shown(value)} is written to {shown(key)} twice, first at {there}, so no read tells the two "
+                f"{here}: {format_value(value)} is written to {format_value(key)} twice, first at {there}, so no read tells the two "
                 f"apart; write each value to a key only once{other}"
             )
 
@@ -91,7 +92,7 @@ class Transactions:
     def steps(self, transaction: int) -> list[TransactionStep]:
         """Return the steps as they were recorded."""
         if transaction not in self._steps:
-            self._steps[transaction] = steps_of(self.operation(transaction), self.table.are_lists)
+            self._steps[transaction] = parse_transaction(self.operation(transaction), self.table.are_lists)
         return self._steps[transaction]
 
     def step(self, step: int) -> TransactionStep:
@@ -105,7 +106,7 @@ def _scanned(history: History, loops: Backend) -> Table | None:
     if not (loops.compiled and isinstance(operations, RecordedOperations)):
         return None
     recording, texts = operations.recording, operations.recording.table
-    if not isinstance(texts, TextTable) or recording.key is not None:
+    if not isinstance(texts, LazyJsonTable) or recording.key is not None:
         return None
     columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
     recorded = json_scan.Recorded(loops.view_bytes(texts.text), *map(loops.array, columns))
@@ -128,11 +129,11 @@ def _scanned(history: History, loops: Backend) -> Table | None:
 def _tabulated(history: History, are_lists: bool, loops: Backend, meter: Meter) -> Table:
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
     first_step, first_value = array("q", [0]), array("q", [0])
-    processes, keys, numbers = Numbers(), Numbers(), Numbers()
+    processes, keys, numbers = Interner(), Interner(), Interner()
     for place, operation in enumerate(history):
         require_budget(meter)
         try:
-            steps = steps_of(operation, are_lists)
+            steps = parse_transaction(operation, are_lists)
         except ModelError as error:
             raise ModelError(f"{history.where(operation)}: {error}") from None
         for name, target, value in steps:

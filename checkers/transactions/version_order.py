@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from splitbrain.checkers.budget import Meter, SpentError, paced
+from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.transactions.graph import LevelGraph, Path
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WW
 from splitbrain.checkers.transactions.levels import Cycle, Link, WriteOrder
@@ -40,7 +40,7 @@ class Search:
         self._first_step = loops.writable_view(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        for step, is_unordered in enumerate(paced(loops.writable_view(versions.unordered))):
+        for step, is_unordered in enumerate(interruptible(loops.writable_view(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
             elif not table.are_lists and versions.seen[step] == 1:
@@ -58,7 +58,7 @@ class Search:
     def refutation(self) -> list[Cycle]:
         """Return cycles of which every order of the writes has one, or [] once the graph's order is right.
 
-        Raises SpentError.
+        Raises BudgetExceededError.
         """
         for may_guess in (False, True):
             for pair in self._disorder():
@@ -205,7 +205,7 @@ class Search:
 
     def _spend(self, steps: int) -> None:
         if not self._meter.spend(steps):
-            raise SpentError(f"{self._meter.exhausted} in the search for an order of the writes")
+            raise BudgetExceededError(f"{self._meter.exhausted} in the search for an order of the writes")
 
 
 def _paths(conflict: _Reason) -> list[Path]:

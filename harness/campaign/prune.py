@@ -357,8 +357,8 @@ def _campaigns(store: Path) -> Iterator[_Stored]:
 def _single_runs(store: Path, now: float) -> Iterator[_Stored]:
     """Yield the runs of `splitbrain run` that have ended, or have written nothing for a day."""
     for run in store.glob("[!.]*/*T*Z*"):
-        is_ours = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and not is_link_name(run.parent.name)
-        if is_ours and run.resolve() == run and (run / DEFINITION).is_file():
+        is_built_in = re.fullmatch(rf"{STAMP}(-\d+)?", run.name) and not is_link_name(run.parent.name)
+        if is_built_in and run.resolve() == run and (run / DEFINITION).is_file():
             written = [(run / name).stat().st_mtime for name in (DEFINITION, HISTORY) if (run / name).exists()]
             if any((run / name).exists() for name in (RESULTS, INTERRUPTED)) or max(written) < now - _DAY_S:
                 yield _Stored(run, written[0])

@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from splitbrain import checkers
 from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats.files import STANDARD_INPUT, history_in
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
 from splitbrain.checkers.inference.initial_value import InitialValue, read_initial_value
 from splitbrain.checkers.result import Isolation
@@ -119,9 +119,9 @@ def check_command(
     engine: Annotated[str, Flag(help="auto, register, search or reference.")] = "auto",
     time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None,
     memory_limit: Annotated[int | None, Flag(help="Bytes of memory per file.")] = None,
-    max_line: Annotated[int, Flag(help="Longest line, in bytes.")] = DEFAULT.line_bytes,
-    max_nesting: Annotated[int, Flag(help="Deepest nesting of lists in a value.")] = DEFAULT.nesting,
-    max_ratio: Annotated[int, Flag(help="Largest compression ratio of a file.")] = DEFAULT.ratio,
+    max_line: Annotated[int, Flag(help="Longest line, in bytes.")] = DEFAULT_LIMITS.line_bytes,
+    max_nesting: Annotated[int, Flag(help="Deepest nesting of lists in a value.")] = DEFAULT_LIMITS.nesting,
+    max_ratio: Annotated[int, Flag(help="Largest compression ratio of a file.")] = DEFAULT_LIMITS.ratio,
     all_keys: Annotated[bool, Flag("--all", help="Check every key; show every anomaly.")] = False,
     explain: Annotated[bool, Flag(help="Say which unfinished operations must have happened.")] = False,
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False,
@@ -295,7 +295,7 @@ def _check_history(request: FileCheck) -> Checked:
     meter = Meter(request.budget)
     try:
         reading = formats.load(request.path, request.conventions, limits=request.limits, meter=meter)
-    except SpentError as spent:  # the history was not read to its end
+    except BudgetExceededError as spent:  # the history was not read to its end
         return _unchecked(request, Verdict.UNKNOWN, str(spent), start)
     history = reading.history
     notes = {"fields": reading.fields, "keys": SPLIT if reading.keyed else "", "times": history.note}

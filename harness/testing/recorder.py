@@ -31,7 +31,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import Event, EventType, History, HistoryError, Key
-from splitbrain.checkers.history.display import LOOKS, UPDATES, one_line
+from splitbrain.checkers.history.display import READ_OPERATIONS, UPDATES, one_line
 from splitbrain.harness.systems.client import Definite, Mismatch, Versioned
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -100,7 +100,7 @@ class Recorder:
 
     def only_looks(self, f: str) -> bool:
         """Return whether the result of the operation is what it found, whatever that is."""
-        return f in self._reads or f in LOOKS
+        return f in self._reads or f in READ_OPERATIONS
 
     def outcome_of(self, f: str, error: BaseException) -> EventType:
         """Return how an operation ended that raised this exception."""

@@ -143,7 +143,7 @@ def test_the_rendering_shows_the_window_and_ends_with_the_verdict() -> None:
     lines = check(STALE, models.register(0)).render().splitlines()
     assert lines[0].startswith("shortest failing window")
     assert [line for line in lines if line.startswith("  >")] == ["  > 40 .. 50  2: read -> 1"]
-    assert lines[-2] == "    only possible state when > returned: 2"
+    assert lines[-2] == "    possible state when the marked operation returned: 2"
     assert lines[-1].startswith("invalid: 2: read -> 1 cannot be placed. Process 2 read 1 after process 1 wrote 2")
 
 
@@ -162,7 +162,7 @@ def test_the_possible_states_are_those_of_the_model_and_stand_for_no_others(mode
         [op("put", "v", 0, 1, key="k"), Operation(f="get", key="k", result="w", call_time=2, return_time=3)], model
     )
     state = '"v"' if model == "kv" else '{["k", "v"]}'
-    assert result.render().splitlines()[-2].endswith(f"only possible state when > returned: {state}")
+    assert result.render().splitlines()[-2].endswith(f"possible state when the marked operation returned: {state}")
 
 
 def test_states_that_take_too_long_to_tell_apart_are_not_named() -> None:

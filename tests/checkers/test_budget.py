@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.budget import ITEMS_UNREAD, Meter
+from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, Meter
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
@@ -59,21 +59,21 @@ def test_a_witness_is_replayed_within_the_budget_or_not_believed() -> None:
 @pytest.mark.parametrize("name", ["counter", "set"])
 def test_no_pass_over_a_long_history_outlasts_the_limit(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A second passes whenever an operation is built."""
-    clock, build = Clock(), RecordedOperations._operation
+    clock, build = Clock(), RecordedOperations._build_operation
 
     def slowly(*arguments: object) -> Operation:
         clock.now += 1
         return build(*arguments)
 
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     history = History.of_events(
         Event(type=kind, process=0, f="add", value=n if kind == "invoke" else n > 0)
-        for n in range(10 * ITEMS_UNREAD)
+        for n in range(10 * ITEMS_PER_CLOCK_READ)
         for kind in ("invoke", "ok")
     )
-    monkeypatch.setattr(RecordedOperations, "_operation", slowly)
+    monkeypatch.setattr(RecordedOperations, "_build_operation", slowly)
     assert "the time budget of 10 s is spent" in check(history, name, budget=Budget(seconds=10), clock=clock).reason
-    assert clock.now < 2 * ITEMS_UNREAD
+    assert clock.now < 2 * ITEMS_PER_CLOCK_READ
     assert len(list(history)) == len(history), "the limit ends with the check"
 
 

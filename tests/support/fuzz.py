@@ -27,7 +27,7 @@ from tempfile import TemporaryDirectory
 
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.history.history import as_of
+from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
@@ -198,7 +198,9 @@ def checked_wrongly(history: History, model: Model) -> str:
         return ""
     if is_linearizable(violation.window, violation.judge):
         return "the window is linearizable"
-    before = [one for one in as_of(violation.prefix, violation.blocked.return_rank - 1) if model.is_relevant(one)]
+    before = [
+        one for one in prefix_operations(violation.prefix, violation.blocked.return_rank - 1) if model.is_relevant(one)
+    ]
     return "" if is_linearizable(before, PLAIN.get(model.name, model)) else f"{violation.blocked} is not the first"
 
 

@@ -1,6 +1,6 @@
-"""Whole columns of integers at once: by numpy where that is installed and pays off, and else one by one.
+"""Bulk operations on integer columns, using numpy if it is installed and the column is large enough to benefit.
 
-A `formula` gets either integers or arrays of them, so that it may use only operators that work on both.
+A `formula` is called with either integers or numpy arrays, so it may only use operators that work on both.
 """
 
 import sys
@@ -12,16 +12,17 @@ from operator import invert
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 
 if TYPE_CHECKING:
     Integers = array[int]
 
-WORTH_CALLING, WORTH_LOADING = 100, 200_000  # elements
+NUMPY_MIN_SIZE, NUMPY_IMPORT_MIN_SIZE = 100, 200_000  # in elements: if numpy is already imported, and if it is not
 
 
-def _numpy(size: int) -> ModuleType | None:
-    if size >= (WORTH_CALLING if "numpy" in sys.modules else WORTH_LOADING):
+def _numpy_for_size(size: int) -> ModuleType | None:
+    """Return the numpy module if it is installed and worth using for `size` elements, and None otherwise."""
+    if size >= (NUMPY_MIN_SIZE if "numpy" in sys.modules else NUMPY_IMPORT_MIN_SIZE):
         with suppress(ImportError):
             import numpy
 
@@ -29,41 +30,41 @@ def _numpy(size: int) -> ModuleType | None:
     return None
 
 
-def _column(values: Any, typecode: str = "q") -> "Integers":  # noqa: ANN401  (an array of numpy)
+def _from_numpy(values: Any, typecode: str = "q") -> "Integers":  # noqa: ANN401  (an array of numpy)
     return array(typecode, values.astype(typecode, copy=False).tobytes())
 
 
-def gathered(column: "Integers", places: Sequence[int]) -> "Integers":
-    """Return the elements at these places."""
-    if np := _numpy(len(places)):
-        return _column(np.take(np.asarray(column), places), column.typecode)
-    return array(column.typecode, [column[place] for place in places])
+def gather(column: "Integers", indexes: Sequence[int]) -> "Integers":
+    """Return the elements of the column at these indexes."""
+    if np := _numpy_for_size(len(indexes)):
+        return _from_numpy(np.take(np.asarray(column), indexes), column.typecode)
+    return array(column.typecode, [column[index] for index in indexes])
 
 
-def computed(formula: Callable[..., int], *columns: "Integers") -> "Integers":
-    """Return the result for each row, in a column of the same type as the first."""
-    if np := _numpy(len(columns[0])):
-        return _column(formula(*map(np.asarray, columns)), columns[0].typecode)
-    return array(columns[0].typecode, paced(map(formula, *columns)))
+def map_columns(formula: Callable[..., int], *columns: "Integers") -> "Integers":
+    """Apply `formula` to each row, and return a column of the same type as the first."""
+    if np := _numpy_for_size(len(columns[0])):
+        return _from_numpy(formula(*map(np.asarray, columns)), columns[0].typecode)
+    return array(columns[0].typecode, interruptible(map(formula, *columns)))
 
 
-def where(formula: Callable[..., int], *columns: "Integers") -> "Integers":
-    """Return the places of the rows for which it is true."""
-    if np := _numpy(len(columns[0])):
-        return _column(np.flatnonzero(formula(*map(np.asarray, columns))))
+def indexes_where(formula: Callable[..., int], *columns: "Integers") -> "Integers":
+    """Return the indexes of the rows for which `formula` is true."""
+    if np := _numpy_for_size(len(columns[0])):
+        return _from_numpy(np.flatnonzero(formula(*map(np.asarray, columns))))
     return array("q", compress(count(), map(formula, *columns)))
 
 
-def chosen(wanted: Sequence[bool], column: "Integers") -> Sequence[int]:
-    """Return the places of the elements n for which `wanted[n]` is true."""
+def select_indexes(wanted: Sequence[bool], column: "Integers") -> Sequence[int]:
+    """Return the indexes of the elements n of the column for which `wanted[n]` is true."""
     if all(wanted):
         return range(len(column))
-    return where(lambda flag: flag, gathered(array("b", wanted), column)) if any(wanted) else ()
+    return indexes_where(lambda flag: flag, gather(array("b", wanted), column)) if any(wanted) else ()
 
 
-def first_places(column: "Integers") -> list[int]:
-    """Return where each element occurs first, in ascending order. Elements are small, and not negative."""
-    if np := _numpy(size := len(column)):
+def first_indexes(column: "Integers") -> list[int]:
+    """Return the index of each element's first occurrence, ascending. Elements must be small and non-negative."""
+    if np := _numpy_for_size(size := len(column)):
         firsts = np.full(np.max(column) + 1, size)
         np.minimum.at(firsts, column, np.arange(size))
         return sorted(firsts[firsts < size].tolist())
@@ -71,16 +72,16 @@ def first_places(column: "Integers") -> list[int]:
     return [first := column.index(element, first) for element in dict.fromkeys(column)]
 
 
-def unreturned(events: "Integers", operations: int) -> Sequence[int]:
-    """Return the places of the operations that have only one of these events."""
-    if np := _numpy(operations):
+def pending_indexes(events: "Integers", operations: int) -> Sequence[int]:
+    """Return the indexes of the operations that have a call but no return among `events`."""
+    if np := _numpy_for_size(operations):
         codes = np.asarray(events)
-        return _column(np.flatnonzero(np.bincount(np.maximum(codes, ~codes)) == 1))
-    return sorted(set(range(operations)).difference(map(invert, paced(events))))
+        return _from_numpy(np.flatnonzero(np.bincount(np.maximum(codes, ~codes)) == 1))
+    return sorted(set(range(operations)).difference(map(invert, interruptible(events))))
 
 
 class Groups(NamedTuple):
-    """A column whose elements are grouped, where each group begins, and where the last one ends."""
+    """A column whose elements are grouped. Group i is `column[bounds[i] : bounds[i + 1]]`."""
 
     column: "Integers"
     bounds: Sequence[int]
@@ -89,32 +90,36 @@ class Groups(NamedTuple):
         return self.column[self.bounds[first] : self.bounds[end]]
 
 
-def grouped(key: "Integers", events: "Integers", keys: int) -> tuple[Groups, Groups]:
-    """Return the places of the operations on each key, and their events as `Columns` of only these would have them.
+def group_by_key(key: "Integers", events: "Integers", keys: int) -> tuple[Groups, Groups]:
+    """Group the operation indexes and the events by key. Each key's events are renumbered as for its own `Columns`.
 
     The key with the fewest operations comes first.
     """
-    if np := _numpy(len(key)):
+    if np := _numpy_for_size(len(key)):
         rank = np.argsort(np.argsort(np.bincount(key, minlength=keys), kind="stable"))
         owner, codes = rank.astype(np.min_scalar_type(keys))[key], np.asarray(events)  # short integers sort in O(n)
-        operation, new = np.maximum(codes, ~codes), np.empty(len(key), "q")
-        (places, firsts), (moments, begins) = (
-            (np.argsort(its, kind="stable"), np.append(0, np.cumsum(np.bincount(its, minlength=keys))))
-            for its in (owner, owner[operation])
+        operation, local_index = np.maximum(codes, ~codes), np.empty(len(key), "q")
+        (indexes, index_bounds), (event_order, event_bounds) = (
+            (np.argsort(owners, kind="stable"), np.append(0, np.cumsum(np.bincount(owners, minlength=keys))))
+            for owners in (owner, owner[operation])
         )
-        new[places] = np.arange(len(key)) - firsts[owner[places]]
-        codes = np.where(codes < 0, ~new[operation], new[operation])
-        return Groups(_column(places), _column(firsts)), Groups(_column(codes[moments]), _column(begins))
-    groups, new = [(array("q"), array("q")) for _ in paced(range(keys))], array("q")
-    for code in paced(events):
-        mine, theirs = groups[key[code if code >= 0 else ~code]]
+        local_index[indexes] = np.arange(len(key)) - index_bounds[owner[indexes]]
+        codes = np.where(codes < 0, ~local_index[operation], local_index[operation])
+        return Groups(_from_numpy(indexes), _from_numpy(index_bounds)), Groups(
+            _from_numpy(codes[event_order]), _from_numpy(event_bounds)
+        )
+    groups, local_index = [(array("q"), array("q")) for _ in interruptible(range(keys))], array("q")
+    for code in interruptible(events):
+        key_indexes, key_events = groups[key[code if code >= 0 else ~code]]
         if code >= 0:
-            new.append(len(mine))
-            mine.append(code)
-        theirs.append(new[code] if code >= 0 else ~new[~code])
-    groups.sort(key=lambda its: len(its[0]))
-    return _joined([mine for mine, _ in groups]), _joined([theirs for _, theirs in groups])
+            local_index.append(len(key_indexes))
+            key_indexes.append(code)
+        key_events.append(local_index[code] if code >= 0 else ~local_index[~code])
+    groups.sort(key=lambda group: len(group[0]))
+    return _concatenate([key_indexes for key_indexes, _ in groups]), _concatenate(
+        [key_events for _, key_events in groups]
+    )
 
 
-def _joined(groups: "Sequence[Integers]") -> Groups:
+def _concatenate(groups: "Sequence[Integers]") -> Groups:
     return Groups(array("q", b"".join(groups)), [*accumulate(map(len, groups), initial=0)])

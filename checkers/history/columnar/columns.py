@@ -1,6 +1,7 @@
-"""Operations as columns of integers, which is how engines read a history.
+"""Operations as columns of integers, the form in which engines read a history.
 
-Operations that no model can distinguish are of one *kind*. Each kind is stored once, and referred to by number.
+A *kind* is an equivalence class of operations that no model can distinguish. Each kind is stored once, and referred to
+by number.
 """
 
 from abc import abstractmethod
@@ -8,44 +9,48 @@ from array import array
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from splitbrain.checkers.budget import paced
-from splitbrain.checkers.history.columnar.arrays import gathered, unreturned
+from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.columnar.arrays import gather, pending_indexes
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
 
-MOST_CACHED: Final = 50_000  # operations of a history that are kept once they have been built
+MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on each access
 
 
 class LazyOperations(Sequence[Operation]):
-    """Operations that are built whenever they are asked for, as in long histories: see
-    `checkers.history.columnar.operations`.
-    """
+    """A sequence that builds each operation on access, for long histories. See `columnar.operations`."""
 
     @abstractmethod
-    def at(self, places: Sequence[int]) -> "LazyOperations":
-        """Return the operations at these places."""
+    def at(self, indexes: Sequence[int]) -> "LazyOperations":
+        """Return the operations at these indexes."""
 
     @abstractmethod
     def until(self, count: int, rank: int) -> "LazyOperations":
-        """Return the first operations as they stood at that rank: those that returned later are unfinished."""
+        """Return the first `count` operations as of `rank`: those that returned later are indeterminate."""
 
     @property
     @abstractmethod
     def examples(self) -> Sequence[Operation]:
-        """One operation for all that differ only in values, process, key and time."""
+        """One representative of each group of operations that differ only in values, process, key and time."""
 
 
-def cached(operations: Sequence[Operation]) -> Sequence[Operation]:
-    """Return a list of lazy operations if they are few, so that they are built only once."""
-    return list(operations) if isinstance(operations, LazyOperations) and len(operations) <= MOST_CACHED else operations
+def materialize_if_short(operations: Sequence[Operation]) -> Sequence[Operation]:
+    """Turn a short lazy sequence into a list, so that each operation is built only once."""
+    return (
+        list(operations)
+        if isinstance(operations, LazyOperations) and len(operations) <= MAX_CACHED_OPERATIONS
+        else operations
+    )
 
 
 class Columns:
-    """The columns of a history. Operations are numbered in order of their calls.
+    """The columns of a history. Operations are numbered in call order.
 
-    `kinds` has one operation of each kind and `names` their keys; `kind` says which kind each operation is of, and
-    `key` which of the `keys` it is on. `events` are the calls and returns in order: n for the call of operation n, ~n
-    for its return. In a long history every operation may be of its own
-    kind, so that kinds are determined on first use; `counted` says whether they have been.
+    `kinds` holds one operation of each kind, and `names` the `kind_key` of each. For operation n, `kind[n]` is an index
+    into `kinds`, and `key[n]` an index into `keys`. `events` lists the calls and returns in order: n for the call of
+    operation n, ~n for its return.
+
+    In a long history every operation may be of a different kind, so kinds are computed on first use. `has_kinds` says
+    whether that has happened.
     """
 
     names: list[object]
@@ -73,14 +78,14 @@ class Columns:
         return self.__dict__[name]
 
     @property
-    def counted(self) -> bool:
+    def has_kinds(self) -> bool:
         """Whether the kinds have been determined."""
         return "kinds" in self.__dict__
 
     @property
     def examples(self) -> Sequence[Operation]:
-        """Enough operations to see which fields there are: one of each kind, if kinds have been determined."""
-        if self.counted:
+        """Enough operations to show which fields occur: one of each kind, if kinds have been computed."""
+        if self.has_kinds:
             return self.kinds
         return self._operations.examples if isinstance(self._operations, LazyOperations) else self._operations
 
@@ -91,30 +96,28 @@ class Columns:
         key = array("q", [keys.setdefault(operation.key, len(keys)) for operation in operations])
         return cls(operations, list(keys), key, events)
 
-    def part(self, operations: Sequence[Operation], places: Sequence[int]) -> "Columns":
-        """Return the columns of only these operations, which are at these places. O(n)."""
+    def part(self, operations: Sequence[Operation], indexes: Sequence[int]) -> "Columns":
+        """Return the columns of a subset of the operations, given with their indexes. O(n)."""
         new = array("q", [-1]) * len(self.key)
-        for number, place in enumerate(places):
-            new[place] = number
+        for number, index in enumerate(indexes):
+            new[index] = number
         events = array("q")
-        for code in paced(self.events):
+        for code in interruptible(self.events):
             if code >= 0:
                 if new[code] >= 0:
                     events.append(new[code])
             elif new[~code] >= 0:
                 events.append(~new[~code])
-        return self.at(operations, places, events)
+        return self.at(operations, indexes, events)
 
-    def at(self, operations: Sequence[Operation], places: Sequence[int], events: "array[int]") -> "Columns":
-        """Return the columns of these operations, given their places and events, without the kinds and
-        keys of others.
-        """
-        keys, key = _renumbered(self.key, places)
-        kinds = self._kinds_at(places) if self.counted else None
+    def at(self, operations: Sequence[Operation], indexes: Sequence[int], events: "array[int]") -> "Columns":
+        """Like `part`, but with the subset's events already computed. Unused kinds and keys are dropped."""
+        keys, key = _renumber(self.key, indexes)
+        kinds = self._kinds_at(indexes) if self.has_kinds else None
         return Columns(operations, [self.keys[number] for number in keys], key, events, kinds)
 
-    def _kinds_at(self, places: Sequence[int]) -> "Kinds":
-        kinds, kind = _renumbered(self.kind, places)
+    def _kinds_at(self, indexes: Sequence[int]) -> "Kinds":
+        kinds, kind = _renumber(self.kind, indexes)
         return Kinds(
             names=[self.names[number] for number in kinds],
             kinds=[self.kinds[number] for number in kinds],
@@ -122,18 +125,18 @@ class Columns:
         )
 
     def prefix(self, operations: Sequence[Operation], last: int) -> "Columns":
-        """Return the columns of the first operations, as they are given, and of the events up to `last`."""
+        """Return the columns of a prefix, given its operations and the code of its `last` event."""
         events, key = self.events[: self.events.index(last) + 1], self.key[: len(operations)]
-        kinds = self._kinds_of_prefix(operations, events) if self.counted else None
+        kinds = self._kinds_of_prefix(operations, events) if self.has_kinds else None
         return Columns(operations, self.keys, key, events, kinds)
 
     def _kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
-        numbers = {name: number for number, name in enumerate(paced(self.names))}
+        numbers = {name: number for number, name in enumerate(interruptible(self.names))}
         kinds, kind = [*self.kinds], self.kind[: len(operations)]
-        for place in paced(unreturned(events, len(operations))):
-            operation = operations[place]
-            kind[place] = numbers.setdefault(kind_key(operation), len(kinds))
-            if kind[place] == len(kinds):
+        for index in interruptible(pending_indexes(events, len(operations))):
+            operation = operations[index]
+            kind[index] = numbers.setdefault(kind_key(operation), len(kinds))
+            if kind[index] == len(kinds):
                 kinds.append(operation)
         return Kinds([*numbers], kinds, kind)
 
@@ -151,7 +154,7 @@ class Kinds(NamedTuple):
         numbers: dict[object, int] = {}
         kinds: list[Operation] = []
         kind = array("q")
-        for operation in paced(operations):
+        for operation in interruptible(operations):
             number = numbers.setdefault(kind_key(operation), len(kinds))
             if number == len(kinds):
                 kinds.append(operation)
@@ -159,25 +162,25 @@ class Kinds(NamedTuple):
         return cls(list(numbers), kinds, kind)
 
 
-def _renumbered(column: "array[int]", places: Sequence[int]) -> "tuple[dict[int, int], array[int]]":
-    """Return new numbers for the values of the column at these places, and the column in terms of them."""
-    found = gathered(column, places)
-    if found and found == found[:1] * len(found):
-        return {found[0]: 0}, array("q", [0]) * len(found)
-    numbers = {number: new for new, number in enumerate(dict.fromkeys(found))}
-    return numbers, array("q", [numbers[number] for number in found])
+def _renumber(column: "array[int]", indexes: Sequence[int]) -> "tuple[dict[int, int], array[int]]":
+    """Renumber the column's values at these indexes from 0. Return the old-to-new mapping and the new column."""
+    values = gather(column, indexes)
+    if values and values == values[:1] * len(values):
+        return {values[0]: 0}, array("q", [0]) * len(values)
+    numbers = {number: new for new, number in enumerate(dict.fromkeys(values))}
+    return numbers, array("q", [numbers[number] for number in values])
 
 
-def taken(operations: Sequence[Operation], places: Sequence[int]) -> Sequence[Operation]:
-    """Return the operations at these places."""
+def select_operations(operations: Sequence[Operation], indexes: Sequence[int]) -> Sequence[Operation]:
+    """Return the operations at these indexes, lazily if `operations` is lazy."""
     if isinstance(operations, LazyOperations):
-        return operations.at(places)
-    return [operations[place] for place in places]
+        return operations.at(indexes)
+    return [operations[index] for index in indexes]
 
 
 def events_by_rank(operations: Sequence[Operation]) -> "array[int]":
     """Return the calls and returns of ranked operations in order. O(n log n)."""
-    ranks = [(operation.call_rank, place) for place, operation in enumerate(paced(operations))]
-    ranks += [(one.return_rank, ~place) for place, one in enumerate(paced(operations)) if one.return_rank != NEVER]
+    ranks = [(operation.call_rank, index) for index, operation in enumerate(interruptible(operations))]
+    ranks += [(op.return_rank, ~index) for index, op in enumerate(interruptible(operations)) if op.return_rank != NEVER]
     ranks.sort()
     return array("q", [code for _, code in ranks])

@@ -1,8 +1,8 @@
-"""Events as columns: some 30 bytes per event, from the reader onwards.
+"""Events stored as columns, at about 30 bytes per event.
 
-Batches of events are added, put in order and paired up, which is the validation. An operation is then the number of its
-invocation and that of its completion; `checkers.history.columnar.operations` builds an `Operation` from them on
-request.
+Readers add events in batches. The events are then ordered and paired, which also validates them. An operation is
+represented by the event numbers of its invocation and its completion, from which `checkers.history.columnar.operations`
+builds an `Operation` on demand.
 """
 
 from array import array
@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers.budget import Budget, Meter, SpentError, paced
-from splitbrain.checkers.history.columnar.value_table import NOTHING, UNSET_CODE, ValueTable
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible
+from splitbrain.checkers.history.columnar.value_table import NONE_CODE, UNSET_CODE, ValueTable
 from splitbrain.checkers.history.display import UPDATES
-from splitbrain.checkers.history.file_limits import DEFAULT, FileLimits
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
-from splitbrain.checkers.history.timestamps import EXPECTED, in_nanoseconds, stamp
+from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
 from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
 
 if TYPE_CHECKING:
@@ -30,17 +30,17 @@ TYPES: Final = {"invoke": 0, "ok": 1, "fail": 2, "info": 3}
 INVOKE, OK, FAIL, INFO = range(4)
 TYPE_BITS, TYPE = 2, 3
 NO_VERSION: Final = -1 << 63
-BATCH = 4096  # events taken at once
-BYTES_OF_A_NAME = 160
-LONGEST_SHOWN = 100  # characters of a value in a message
-CLOCK_READ = (1 << 16) - 1  # events are paired before the clock is read again
-NOTED_NS = 1_000_000  # times that run backwards by more than this are reported
-PROCESSES, INDEXES, WHOLE = frozenset({int, str}), frozenset({int, NoneType}), {int}
-VERSIONS, ERRORS = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
+BATCH_SIZE = 4096  # events
+BYTES_PER_NAME = 160
+MAX_REPR_LENGTH = 100  # characters of a value in a message
+CLOCK_CHECK_MASK = (1 << 16) - 1  # pairing reads the clock once every 65,536 events
+MAX_UNREPORTED_SKEW_NS = 1_000_000  # times that run backwards by more than this are reported
+PROCESS_TYPES, INDEX_TYPES, INTEGER_TYPES = frozenset({int, str}), frozenset({int, NoneType}), {int}
+VERSION_TYPES, ERROR_TYPES = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
 
 
-class Numbers(dict[Any, int]):
-    """Numbers for names, from 0, assigned on first use."""
+class Interner(dict[Any, int]):
+    """Assigns consecutive numbers, from 0, to names on their first lookup."""
 
     def __missing__(self, name: object) -> int:
         self[name] = number = len(self)
@@ -48,7 +48,10 @@ class Numbers(dict[Any, int]):
 
 
 class Pairs(NamedTuple):
-    """Operations in order of their calls: their invocations, their completions (-1 for none), and `Columns.events`."""
+    """Operations in call order, as the event numbers of their invocations and completions (-1 for none).
+
+    `events` has the format of `Columns.events`.
+    """
 
     calls: "Integers"
     ends: "Integers"
@@ -56,32 +59,33 @@ class Pairs(NamedTuple):
 
 
 class Recording:
-    """The events of one history: `add` them, then `pair` them. Both raise HistoryError for the first mistake.
+    """The events of one history: `add` them, then `pair` them. Both raise HistoryError for the first malformed event.
 
-    Both count against the meter, and raise SpentError once its budget is spent.
+    Both count against the meter, and raise BudgetExceededError if its budget runs out.
     """
 
-    def __init__(self, source: str, meter: Meter | None = None, limits: FileLimits = DEFAULT) -> None:
+    def __init__(self, source: str, meter: Meter | None = None, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self.source = source
         self.line, self.code, self.process = array("Q"), array("i"), array("i")
         self.time, self.value = array("q"), array("q")
         self.key: Integers | None = None
-        self.index: Integers | None = None  # None while it is the number of the line, from 0
+        self.index: Integers | None = None  # None while every index equals the zero-based line number
         self.version: Integers | None = None
         self.error: Integers | None = None
         self.actual: Integers | None = None
         self.replied: Integers | None = None
         self.table = ValueTable(limits)
-        self.names, self.processes, self.keys, self.errors = Numbers(), Numbers(), Numbers(), Numbers({UNSET: 0})
+        self.names, self.processes, self.keys, self.errors = Interner(), Interner(), Interner(), Interner({UNSET: 0})
         self.key_values: list[Key] = []
         self.replies_have_arguments = False
-        """Whether an update may have its argument in its reply alone, as in Jepsen's formats."""
+        """Whether the argument of an update may appear only in its completion, as in Jepsen's formats."""
         self._meter = meter or Meter(Budget())
         self._size = 0
         self.by_index = True
-        """Whether indexes are the order, as they are if every event has one."""
+        """Whether events are ordered by index, which requires every event to have one."""
         self._ascending = True
-        self._fractions: array[float] | None = None  # all times, once one has a fraction: their unit is not known yet
+        # all times, once any is fractional; their unit is inferred in `pair`
+        self._fractional_times: array[float] | None = None
         self._newest_index = MISSING
 
     def __len__(self) -> int:
@@ -90,17 +94,17 @@ class Recording:
     def extend(self, events: Iterable[tuple[int, Event]]) -> None:
         """Add (line, event) pairs."""
         pairs = iter(events)
-        while batch := list(islice(pairs, BATCH)):
+        while batch := list(islice(pairs, BATCH_SIZE)):
             self.add([line for line, _ in batch], [event for _, event in batch])
 
     def add(self, lines: Sequence[int], events: Sequence[Event]) -> None:
-        """Add events and the lines that they are on."""
+        """Add a batch of events, with their line numbers."""
         before = len(self.code)
         processes, types, names = [e.process for e in events], [e.type for e in events], [e.f for e in events]
-        if not (PROCESSES.issuperset(map(type, processes)) and set(map(type, names)) <= {str} and all(names)):
-            self._refuse(lines, events)
+        if not (PROCESS_TYPES.issuperset(map(type, processes)) and set(map(type, names)) <= {str} and all(names)):
+            self._raise_malformed(lines, events)
         if not set(types) <= TYPES.keys():
-            self._refuse(lines, events)
+            self._raise_malformed(lines, events)
         number, kind = self.names, TYPES
         codes = [number[f] << TYPE_BITS | kind[type_] for f, type_ in zip(names, types, strict=True)]
         self.code.extend(array("i", codes))
@@ -111,25 +115,25 @@ class Recording:
         self._add_indexes(lines, events, before)
         self._add_times(lines, events)
         self._add_replies(lines, events, before)
-        self._account(lines)
+        self._charge_memory(lines)
 
-    def _refuse(self, lines: Sequence[int], events: Sequence[Event]) -> NoReturn:
+    def _raise_malformed(self, lines: Sequence[int], events: Sequence[Event]) -> NoReturn:
         """Raise for the first event with a malformed field."""
         for line, event in zip(lines, events, strict=True):
-            where, found = f"{self.source}:{line}:", type(event.process)
-            if found not in PROCESSES:
-                raise HistoryError(f"{where} process {event.process!r}; a process must be a whole number or a string")
+            where, process_type = f"{self.source}:{line}:", type(event.process)
+            if process_type not in PROCESS_TYPES:
+                raise HistoryError(f"{where} process {event.process!r}; a process must be an integer or a string")
             if type(event.f) is not str or not event.f:
                 raise HistoryError(f"{where} f {event.f!r}; f must be the name of an operation")
             if type(event.type) is not str or event.type not in TYPES:
                 raise HistoryError(f"{where} type {event.type!r}; expected one of {', '.join(TYPES)}")
-            if type(event.index) not in INDEXES:
-                raise HistoryError(f"{where} index {event.index!r}; an index must be a whole number")
-            if stamp(event.time) is None:
-                raise HistoryError(f"{where} time {event.time!r}; {EXPECTED}")
-            if type(event.version) not in VERSIONS:
-                raise HistoryError(f"{where} version {event.version!r}; a version must be a whole number")
-            if type(event.error) not in ERRORS:
+            if type(event.index) not in INDEX_TYPES:
+                raise HistoryError(f"{where} index {event.index!r}; an index must be an integer")
+            if parse_timestamp(event.time) is None:
+                raise HistoryError(f"{where} time {event.time!r}; {EXPECTED_TIME_FORMAT}")
+            if type(event.version) not in VERSION_TYPES:
+                raise HistoryError(f"{where} version {event.version!r}; a version must be an integer")
+            if type(event.error) not in ERROR_TYPES:
                 raise HistoryError(f"{where} error {event.error!r}; an error must be a string")
         raise AssertionError("one of the events is malformed")
 
@@ -140,9 +144,9 @@ class Recording:
         if "info" in types or NEMESIS in processes:  # values that are never used, and may be anything
             known = zip(values, types, processes, strict=True)
             values = [None if type_ == "info" or process == NEMESIS else value for value, type_, process in known]
-        self.value.extend(self._codes("value", lines, values))
+        self.value.extend(self._encode_values("value", lines, values))
 
-    def _codes(self, name: str, lines: Sequence[int], values: Sequence[object]) -> "Integers":
+    def _encode_values(self, name: str, lines: Sequence[int], values: Sequence[object]) -> "Integers":
         try:
             return self.table.codes(values)
         except NotAValueError:
@@ -150,7 +154,7 @@ class Recording:
                 try:
                     self.table.code(value)
                 except NotAValueError as error:
-                    raise HistoryError(f"{self.source}:{line}: {name} {_shown(value)} {error}") from None
+                    raise HistoryError(f"{self.source}:{line}: {name} {_short_repr(value)} {error}") from None
             raise
 
     def _add_keys(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
@@ -171,9 +175,9 @@ class Recording:
 
     def _key_number(self, key: Key, line: int) -> int:
         try:
-            frozen: Any = key if type(key) in PLAIN else self.table.comparable(key)
+            frozen: Any = key if type(key) in PLAIN else self.table.freeze_value(key)
         except NotAValueError as error:
-            raise HistoryError(f"{self.source}:{line}: key {_shown(key)} {error}") from None
+            raise HistoryError(f"{self.source}:{line}: key {_short_repr(key)} {error}") from None
         number = self.keys[exact_key(frozen)]
         if number == len(self.key_values):
             self.key_values.append(frozen)
@@ -181,23 +185,23 @@ class Recording:
 
     def _add_indexes(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         indexes = [event.index for event in events]
-        if not set(map(type, indexes)) <= WHOLE:
-            if not INDEXES.issuperset(map(type, indexes)):
-                self._refuse(lines, events)
+        if not set(map(type, indexes)) <= INTEGER_TYPES:
+            if not INDEX_TYPES.issuperset(map(type, indexes)):
+                self._raise_malformed(lines, events)
             indexes = [MISSING if index is None else index for index in indexes]
         if self.index is None:
             if indexes == [line - 1 for line in lines]:
-                self._note_order(indexes)
+                self._track_index_order(indexes)
                 return
             self.index = array("q", [line - 1 for line in self.line[:before]])
-        self._note_order(indexes)
+        self._track_index_order(indexes)
         try:
             self.index.fromlist(indexes)
         except OverflowError:
             line, index = next((line, i) for line, i in zip(lines, indexes, strict=True) if abs(i) >> 63)
             raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
 
-    def _note_order(self, indexes: Sequence[int]) -> None:
+    def _track_index_order(self, indexes: Sequence[int]) -> None:
         if self.by_index and min(indexes, default=0) < 0:
             self.by_index = False
         if self.by_index and self._ascending and indexes:
@@ -206,21 +210,21 @@ class Recording:
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         times = [event.time for event in events]
-        if self._fractions is None and set(map(type, times)) <= WHOLE:
+        if self._fractional_times is None and set(map(type, times)) <= INTEGER_TYPES:
             try:
                 self.time.extend(array("q", times))
                 return
             except OverflowError:
-                pass  # an impossible time, which is found below
-        stamps: list[Any] = [*map(stamp, times)]
+                pass  # an out-of-range time, which is handled below
+        stamps: list[Any] = [*map(parse_timestamp, times)]
         if None in stamps:
-            self._refuse(lines, events)
-        if self._fractions is None and not set(map(type, stamps)) <= WHOLE:
-            self._fractions = array("d", self.time)
-        if self._fractions is None:
+            self._raise_malformed(lines, events)
+        if self._fractional_times is None and not set(map(type, stamps)) <= INTEGER_TYPES:
+            self._fractional_times = array("d", self.time)
+        if self._fractional_times is None:
             self.time.extend(stamps)
         else:
-            self._fractions.extend(stamps)
+            self._fractional_times.extend(stamps)
 
     def _add_replies(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         """Add the fields that only some completions have."""
@@ -234,72 +238,74 @@ class Recording:
         if None in versions or None in errors or None in actuals:
             versions = [UNSET if version is None else version for version in versions]
             errors = [UNSET if error is None else error for error in errors]
-            if any(event.actual is None and event.type == "invoke" for event in events):  # every field is written
+            # the writer emits every field, so null means unset
+            if any(event.actual is None and event.type == "invoke" for event in events):
                 actuals = [UNSET if actual is None else actual for actual in actuals]
-        if not (VERSIONS.issuperset(map(type, versions)) and ERRORS.issuperset(map(type, errors))):
-            self._refuse(lines, events)
+        if not (VERSION_TYPES.issuperset(map(type, versions)) and ERROR_TYPES.issuperset(map(type, errors))):
+            self._raise_malformed(lines, events)
         if self.version is not None or versions.count(UNSET) < count:
-            found = [NO_VERSION if version is UNSET else version for version in versions]
-            self.version = self._spread(self.version, "q", NO_VERSION, before)
+            encoded = [NO_VERSION if version is UNSET else version for version in versions]
+            self.version = self._ensure_column(self.version, "q", NO_VERSION, before)
             try:
-                self.version.extend(array("q", found))
+                self.version.extend(array("q", encoded))
             except OverflowError:
                 line, version = next(
-                    (line, v) for line, v in zip(lines, found, strict=True) if v != NO_VERSION and abs(v) >> 63
+                    (line, v) for line, v in zip(lines, encoded, strict=True) if v != NO_VERSION and abs(v) >> 63
                 )
                 raise HistoryError(f"{self.source}:{line}: version {version} is out of range") from None
         if self.error is not None or errors.count(UNSET) < count:
-            self.error = self._spread(self.error, "i", 0, before)
+            self.error = self._ensure_column(self.error, "i", 0, before)
             self.error.extend(array("i", [self.errors[error] for error in errors]))
         if self.actual is not None or actuals.count(UNSET) < count:
-            self.actual = self._spread(self.actual, "q", UNSET_CODE, before)
-            self.actual.extend(self._codes("actual", lines, actuals))
+            self.actual = self._ensure_column(self.actual, "q", UNSET_CODE, before)
+            self.actual.extend(self._encode_values("actual", lines, actuals))
         replied = [event.replied is True for event in events]
         if self.replied is not None or any(replied):
-            self.replied = self._spread(self.replied, "b", 0, before)
+            self.replied = self._ensure_column(self.replied, "b", 0, before)
             self.replied.extend(replied)
 
     @staticmethod
-    def _spread(column: "Integers | None", kind: str, missing: int, before: int) -> "Integers":
-        return array(kind, [missing]) * before if column is None else column
+    def _ensure_column(column: "Integers | None", typecode: str, missing: int, before: int) -> "Integers":
+        """Return the optional column, first creating it with `before` entries of `missing` if it does not exist."""
+        return array(typecode, [missing]) * before if column is None else column
 
     def _columns(self) -> "dict[str, Integers]":
         names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual", "replied")
         return {name: column for name in names if (column := getattr(self, name)) is not None}
 
-    def _account(self, lines: Sequence[int]) -> None:
-        """Count the bytes held. Raises SpentError if they exceed the budget."""
-        held = sum(column.itemsize * len(column) for column in self._columns().values()) + self.table.size
-        held += BYTES_OF_A_NAME * (len(self.names) + len(self.processes) + len(self.keys) + len(self.errors))
-        grown, self._size = held - self._size, held
+    def _charge_memory(self, lines: Sequence[int]) -> None:
+        """Charge the growth of the recording to the meter. Raises BudgetExceededError if the budget runs out."""
+        size = sum(column.itemsize * len(column) for column in self._columns().values()) + self.table.size
+        size += BYTES_PER_NAME * (len(self.names) + len(self.processes) + len(self.keys) + len(self.errors))
+        grown, self._size = size - self._size, size
         if not (self._meter.spend(0, grown) and self._meter.read_clock()):
             last = lines[-1] if lines else 0
-            raise SpentError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
+            raise BudgetExceededError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
 
     def pair(self) -> Pairs:
-        """Return the operations that the events make up."""
-        if self._fractions is not None:
-            self.time, self._fractions = in_nanoseconds(self._fractions), None
+        """Order the events and pair each invocation with its completion."""
+        if self._fractional_times is not None:
+            self.time, self._fractional_times = to_nanoseconds(self._fractional_times), None
         if self.by_index and not self._ascending:
             self._sort_by_index()
-        pairs = self._paired()
+        pairs = self._pair_events()
         if self.replies_have_arguments:
             self._complete_arguments(pairs)
         return pairs
 
     def _complete_arguments(self, pairs: Pairs) -> None:
-        """Take the argument of an update from its reply if only that has it, as Knossos does (`history/complete`).
+        """Copy the argument of an update from its completion if necessary, as Knossos does (`history/complete`).
 
-        That is so if no operation of its name has an argument. Raises HistoryError for an unfinished one, since it may
-        have written anything.
+        This applies if no invocation of that name has an argument. Raises HistoryError if such an update is
+        indeterminate, since it may have written anything.
         """
         value, code, completed = self.value, self.code, set[int]()
         updates = {number << TYPE_BITS for name, number in self.names.items() if name in UPDATES}
-        updates -= {code[call] for call in pairs.calls if value[call] != NOTHING}
-        bare = [(call, end) for call, end in zip(pairs.calls, pairs.ends, strict=True) if value[call] == NOTHING]
+        updates -= {code[call] for call in pairs.calls if value[call] != NONE_CODE}
+        bare = [(call, end) for call, end in zip(pairs.calls, pairs.ends, strict=True) if value[call] == NONE_CODE]
         bare = [(call, end) for call, end in bare if code[call] in updates]
         for call, end in bare:
-            if end >= 0 and code[end] & TYPE == OK and value[end] != NOTHING:
+            if end >= 0 and code[end] & TYPE == OK and value[end] != NONE_CODE:
                 value[call] = value[end]
                 completed.add(code[call])
         for call, end in bare:
@@ -311,79 +317,79 @@ class Recording:
         assert self.index is not None, "line numbers ascend"
         index = self.index
         order = array("q", sorted(range(len(self)), key=index.__getitem__))
-        for place in paced(range(1, len(order))):
-            first, second = order[place - 1], order[place]
+        for position in interruptible(range(1, len(order))):
+            first, second = order[position - 1], order[position]
             if index[first] == index[second]:
                 lines = f"{self.source}:{self.line[second]}: index {index[second]} is also on line"
                 advice = "indexes must be unique; for several logs in one file, use --order time"
                 raise HistoryError(f"{lines} {self.line[first]}; {advice}")
-        self._arrange(order)
+        self._permute(order)
 
-    def reordered(self, order: Sequence[int]) -> "Recording":
+    def permuted_copy(self, order: Sequence[int]) -> "Recording":
         """Return a recording of the same events in that order."""
         other = copy(self)
-        other._arrange(order)
+        other._permute(order)
         return other
 
-    def _arrange(self, order: Sequence[int]) -> None:
+    def _permute(self, order: Sequence[int]) -> None:
         for name, column in self._columns().items():
-            setattr(self, name, array(column.typecode, [column[place] for place in paced(order)]))
+            setattr(self, name, array(column.typecode, [column[position] for position in interruptible(order)]))
 
-    def _paired(self) -> Pairs:
+    def _pair_events(self) -> Pairs:
         calls, ends, events = array("i"), array("i"), array("q")
         nemesis = self.processes.get(NEMESIS, MISSING)
-        open_of = [MISSING] * len(self.processes)
-        called, ended, order = calls.append, ends.append, events.append
+        pending_of = [MISSING] * len(self.processes)
+        append_call, append_end, append_event = calls.append, ends.append, events.append
         code, key, count = self.code, self.key, 0
-        for number, (process, what) in enumerate(zip(self.process, code, strict=True)):
-            if not number & CLOCK_READ:
-                self._look_at_clock(number)
+        for number, (process, event_code) in enumerate(zip(self.process, code, strict=True)):
+            if not number & CLOCK_CHECK_MASK:
+                self._check_time_limit(number)
             if process == nemesis:
                 continue
-            operation = open_of[process]
-            if not what & TYPE:
+            operation = pending_of[process]
+            if not event_code & TYPE:
                 if operation >= 0:
-                    self._still_open(number, calls[operation])
-                open_of[process] = count
-                called(number)
-                ended(MISSING)
-                order(count)
+                    self._raise_still_pending(number, calls[operation])
+                pending_of[process] = count
+                append_call(number)
+                append_end(MISSING)
+                append_event(count)
                 count += 1
                 continue
-            if operation < 0 or code[calls[operation]] >> TYPE_BITS != what >> TYPE_BITS:
-                self._unmatched(number, operation, calls)
+            if operation < 0 or code[calls[operation]] >> TYPE_BITS != event_code >> TYPE_BITS:
+                self._raise_unmatched(number, operation, calls)
             if key is not None and key[number] != key[calls[operation]]:
-                self._unmatched(number, operation, calls)
-            open_of[process] = MISSING
+                self._raise_unmatched(number, operation, calls)
+            pending_of[process] = MISSING
             ends[operation] = number
-            if what & TYPE != INFO:
-                order(~operation)
+            if event_code & TYPE != INFO:
+                append_event(~operation)
         return Pairs(calls, ends, events)
 
-    def _look_at_clock(self, number: int) -> None:
+    def _check_time_limit(self, number: int) -> None:
         if not self._meter.read_clock():
-            raise SpentError(f"{self._meter.exhausted} after {number:,} of {len(self):,} events were paired")
+            raise BudgetExceededError(f"{self._meter.exhausted} after {number:,} of {len(self):,} events were paired")
 
-    def _still_open(self, number: int, opened: int) -> NoReturn:
+    def _raise_still_pending(self, number: int, invocation: int) -> NoReturn:
         line, process = self.line[number], self.process_of(number)
         raise HistoryError(
-            f"{self.source}:{line}: process {process} invokes {self.f_of(number)} while its {self.f_of(opened)} of "
-            f"line {self.line[opened]} is still open; a process has one operation at a time, and a new number after an "
-            "info"
+            f"{self.source}:{line}: process {process} invokes {self.f_of(number)} while its {self.f_of(invocation)} of "
+            f"line {self.line[invocation]} is still open; a process has one operation at a time, and a new number "
+            "after an info"
         )
 
-    def _unmatched(self, number: int, operation: int, calls: "Integers") -> NoReturn:
+    def _raise_unmatched(self, number: int, operation: int, calls: "Integers") -> NoReturn:
         """Raise for a completion that does not match its invocation."""
         kind = [*TYPES][self.code[number] & TYPE]
         where = f"{self.source}:{self.line[number]}: process {self.process_of(number)} completes"
         where += f" {self.f_of(number)} ({kind})"
         if operation < 0:
             raise HistoryError(f"{where} but has no open invocation")
-        opened = calls[operation]
-        line = self.line[opened]
-        if self.f_of(number) != self.f_of(opened):
-            raise HistoryError(f"{where} but line {line} invoked {self.f_of(opened)}; a completion repeats f")
-        keys = f"on key {self.key_of(number)!r} but line {line} invoked it on {self.key_of(opened)!r}"
+        invocation = calls[operation]
+        line = self.line[invocation]
+        if self.f_of(number) != self.f_of(invocation):
+            raise HistoryError(f"{where} but line {line} invoked {self.f_of(invocation)}; a completion repeats f")
+        keys = f"on key {self.key_of(number)!r} but line {line} invoked it on {self.key_of(invocation)!r}"
         raise HistoryError(f"{where} {keys}; a completion repeats key")
 
     def f_of(self, number: int) -> str:
@@ -403,15 +409,15 @@ class Recording:
     def is_chronological(self) -> bool:
         return all(map(le, self.time, islice(self.time, 1, None)))
 
-    def disorder(self) -> str:
-        """Return a note about times that run backwards, or "" if there is none to make."""
+    def describe_disorder(self) -> str:
+        """Return a warning about times that run backwards, or "" if none does by more than 1 ms."""
         latest, worst, count = -1 << 63, 0, 0
         for time in () if self.is_chronological() else self.time:
             if time == MISSING:
                 continue
             if time >= latest:
                 latest = time
-            elif latest - time > NOTED_NS:
+            elif latest - time > MAX_UNREPORTED_SKEW_NS:
                 count += 1
                 worst = max(worst, latest - time)
         if not count:
@@ -423,7 +429,7 @@ class Recording:
         )
 
 
-def _shown(value: object) -> str:
+def _short_repr(value: object) -> str:
     """Return the value for a message, shortened."""
     text = repr(value)
-    return text if len(text) <= LONGEST_SHOWN else f"{text[:LONGEST_SHOWN]}..."
+    return text if len(text) <= MAX_REPR_LENGTH else f"{text[:MAX_REPR_LENGTH]}..."

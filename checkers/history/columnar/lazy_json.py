@@ -1,6 +1,7 @@
-"""Values that stay JSON text until somebody asks for one.
+"""A value table that keeps values as JSON text, and decodes each on access.
 
-A million transactions hold twenty million elements. As objects they take gigabytes, and longer to make than to judge.
+A million transactions hold twenty million elements. As Python objects they need gigabytes, and take longer to create
+than to check.
 """
 
 import json
@@ -12,15 +13,15 @@ from typing import Any
 from msgspec import Raw, UnsetType
 
 from splitbrain.checkers.history.columnar.value_table import KIND, KIND_BITS, Code, ValueTable
-from splitbrain.checkers.history.file_limits import FileLimits, too_deep
+from splitbrain.checkers.history.file_limits import FileLimits, too_deep_message
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.checkers.history.values import NotAValueError
 
-TEXT = 3  # the kind of a code whose number is that of a text
+RAW_JSON = 3  # the tag of a code whose number is the index of a JSON text
 
 
-class TextTable(ValueTable):
-    """Takes values that were decoded from JSON, or are still `Raw`. Text n is `text[starts[n] : starts[n + 1]]`."""
+class LazyJsonTable(ValueTable):
+    """Stores decoded or `Raw` JSON values as text. Value n is `text[starts[n] : starts[n + 1]]`."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(limits)
@@ -28,34 +29,34 @@ class TextTable(ValueTable):
         self.text, self.starts = bytearray(), array("q", [0])
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
-        kinds = set(map(type, values))
-        if UnsetType in kinds:  # another field than `value`
+        types = set(map(type, values))
+        if UnsetType in types:  # a field other than `value`
             return super().codes(values)
         texts: Sequence[Any] = (
-            values if kinds == {Raw} else [value if type(value) is Raw else self._encoded(value) for value in values]
+            values if types == {Raw} else [value if type(value) is Raw else self._encode(value) for value in values]
         )
         first = len(self.starts) - 1
         self.starts.fromlist(list(accumulate(map(len, texts), initial=self.starts.pop())))
         self.text += b"".join(texts)
-        return array("q", list(range(first << KIND_BITS | TEXT, first + len(texts) << KIND_BITS, 1 << KIND_BITS)))
+        return array("q", list(range(first << KIND_BITS | RAW_JSON, first + len(texts) << KIND_BITS, 1 << KIND_BITS)))
 
     def code(self, value: object) -> Code:
         return self.codes([value])[0] if type(value) is Raw else super().code(value)
 
-    def _encoded(self, value: object) -> bytes:
-        self.comparable(value)  # which refuses NaN
+    def _encode(self, value: object) -> bytes:
+        self.freeze_value(value)  # rejects NaN
         return json.dumps(value).encode()
 
     def value(self, code: Code) -> object:
-        """Raises HistoryError for what only shows when a text is decoded."""
-        if code & KIND != TEXT:
+        """Decode a value. Raises HistoryError for problems that only decoding reveals."""
+        if code & KIND != RAW_JSON:
             return super().value(code)
         number = code >> KIND_BITS
         text = self.text[self.starts[number] : self.starts[number + 1]]
         try:
-            return self.comparable(json.loads(text.decode()))
+            return self.freeze_value(json.loads(text.decode()))
         except (ValueError, NotAValueError, RecursionError) as error:
-            problem = error if isinstance(error, ValueError) else too_deep(self.limits)
+            problem = error if isinstance(error, ValueError) else too_deep_message(self.limits)
             beginning = text[:60].decode(errors="replace")
             raise HistoryError(f"{self._source}: the value that begins with {beginning!r}: {problem}") from None
 

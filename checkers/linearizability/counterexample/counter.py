@@ -8,8 +8,8 @@ rejected before.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import Meter, paced
-from splitbrain.checkers.history.describe import did
+from splitbrain.checkers.budget import Meter, interruptible
+from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
 from splitbrain.checkers.linearizability.decision import Answer
@@ -38,7 +38,7 @@ def summarize_additions(example: Subhistory, explanation: str, initial: int, met
     """Return a short counterexample with the same contradiction and its explanation, or the given ones."""
     operations = list(example.operations)
     adds = [op for op in operations if op.f == "add"]
-    if len(operations) <= MAX_UNSUMMARIZED or any(type(op.value) is not int for op in paced(adds)):
+    if len(operations) <= MAX_UNSUMMARIZED or any(type(op.value) is not int for op in interruptible(adds)):
         return example, explanation
 
     def is_rejected(kept: Sequence[Operation]) -> bool:
@@ -58,11 +58,15 @@ def summarize_additions(example: Subhistory, explanation: str, initial: int, met
             kept = rest
     before = [op for op in kept if op is not blocked and reports_total(op)]
     # One addition of each outcome stays, so that signatures see them all.
-    examples = {op.status: op for op in paced(adds) if not reports_total(op)}
+    examples = {op.status: op for op in interruptible(adds) if not reports_total(op)}
     kept = sorted({*kept, *examples.values()}, key=lambda op: op.call_rank)
     bounded_counter, hidden = _build_bounded_counter(kept, adds, initial), len(adds) - sum(op.f == "add" for op in kept)
     if not explanation:
-        although = f", although {did(before[0])}" if len(before) == 1 else ", which no order of the operations allows"
+        although = (
+            f", although {describe_operation(before[0])}"
+            if len(before) == 1
+            else ", which no order of the operations allows"
+        )
         explanation = (
             f"{although}; with only the {hidden} additions that are not shown, the total is {bounded_counter.initial!r}"
             if hidden
@@ -79,7 +83,7 @@ def _list_candidates(totals: list[Operation], adds: Sequence[Operation], meter: 
         kept = totals[-count:]
         yield kept
         start = min(op.call_rank for op in kept)
-        during = [op for op in paced(adds) if op.return_rank > start and op not in kept]
+        during = [op for op in interruptible(adds) if op.return_rank > start and op not in kept]
         for more in ([op for op in during if op.returned], during):
             if 0 < len(more) <= MAX_KEPT_ADDITIONS:
                 yield [*kept, *more]
@@ -90,8 +94,8 @@ def _list_candidates(totals: list[Operation], adds: Sequence[Operation], meter: 
 def _build_bounded_counter(kept: Sequence[Operation], adds: Sequence[Operation], initial: int) -> Model:
     """Return a counter model that allows for any effect of the additions that are not kept."""
     start, shown = min(op.call_rank for op in kept if reports_total(op)), {op.call_rank for op in kept}
-    before = sum(op.value for op in paced(adds) if op.return_rank < start and op.call_rank not in shown)
-    omitted = [op.value for op in paced(adds) if op.return_rank > start and op.call_rank not in shown]
+    before = sum(op.value for op in interruptible(adds) if op.return_rank < start and op.call_rank not in shown)
+    omitted = [op.value for op in interruptible(adds) if op.return_rank > start and op.call_rank not in shown]
     down, up = sum(min(0, value) for value in omitted), sum(max(0, value) for value in omitted)
 
     def step(total: Total, operation: Operation) -> Total | Illegal:

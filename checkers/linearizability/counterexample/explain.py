@@ -2,8 +2,8 @@
 
 from pathlib import PurePath
 
-from splitbrain.checkers.history.describe import did
-from splitbrain.checkers.history.display import one_line, shown_key
+from splitbrain.checkers.history.describe import describe_operation
+from splitbrain.checkers.history.display import format_key, one_line
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
 from splitbrain.checkers.linearizability.decision import Decision
@@ -23,7 +23,7 @@ def explain_subhistory(example: Subhistory, decision: Decision, model: Model) ->
     from_search = decision.sentence if decision.core and decision.is_exhaustive else ""
     explanation = explain_contradiction(example.operations, example.model) or from_search
     if explanation is NEVER_WRITTEN_SENTENCE and example.first_write is not None:  # it may predate the cut
-        return f", but nothing can have written that after {did(example.first_write)}"
+        return f", but nothing can have written that after {describe_operation(example.first_write)}"
     return explanation
 
 
@@ -38,9 +38,9 @@ def explain_version_conflict(example: Subhistory, model: Model) -> str:
 
 def format_sentence(blocked: Operation, key: Key, explanation: str, source: str) -> str:
     """Return what the blocked operation did, why that is impossible, and its line. The caller reports `key`."""
-    key_phrase = "" if blocked.key is None or key is not None else one_line(f" of key {shown_key(blocked.key)}")
+    key_phrase = "" if blocked.key is None or key is not None else one_line(f" of key {format_key(blocked.key)}")
     clause = explanation or ", which no order of the operations allows"
     if not clause.startswith((" ", ",")):  # a custom rule may return a whole sentence
         clause = f": {clause}"
     where = f" ({PurePath(source).name}:{blocked.line})" if blocked.line else ""
-    return f"{did(blocked)}{key_phrase}{clause}{where}"
+    return f"{describe_operation(blocked)}{key_phrase}{clause}{where}"

@@ -8,10 +8,10 @@ confirmed as it is.
 from collections.abc import Sequence
 from contextlib import suppress
 
-from splitbrain.checkers.budget import GRACE_S, Budget, Meter, SpentError, paced
+from splitbrain.checkers.budget import GRACE_S, Budget, BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeSpan
-from splitbrain.checkers.history.history import as_of
+from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability import wing_gong
 from splitbrain.checkers.linearizability.counterexample import strategies
@@ -23,7 +23,7 @@ from splitbrain.checkers.linearizability.counterexample.possible_states import M
 from splitbrain.checkers.linearizability.counterexample.prefix import list_by_return
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Model, State
-from splitbrain.checkers.models.queues import merging_untaken
+from splitbrain.checkers.models.queues import merge_unobserved_values
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import Violation
 
@@ -62,10 +62,10 @@ def find_counterexample(
         return None
 
     end_rank, blocked = history.operations[known_at].return_rank, example.blocked
-    prefix = as_of(history.operations, end_rank)
+    prefix = prefix_operations(history.operations, end_rank)
     states: tuple[State, ...] = ()
     if not decision.core_conflicts_by_version and blocked.return_rank == end_rank and len(prefix) <= 2 * MAX_STEPS:
-        with suppress(SpentError):
+        with suppress(BudgetExceededError):
             states = find_possible_states(
                 _drop_later_failures(history.prefix(known_at), history), blocked, model, meter
             )
@@ -95,9 +95,9 @@ def confirm_core(
     if not decision.core or decision.blocked < 0:
         return None
     blocked = history.operations[decision.blocked]
-    core = [history.operations[index] for index in paced(sorted(decision.core))]
+    core = [history.operations[index] for index in interruptible(sorted(decision.core))]
     if decision.core_is_known_at_blocked and isinstance(model.step, BuiltInStep):
-        core = list(as_of(core, blocked.return_rank))
+        core = list(prefix_operations(core, blocked.return_rank))
     grace = _create_grace_meter(core, model, meter)
     example, explanation = _shorten(Subhistory(core, decision.core_model or model), decision.sentence, model, grace)
     if _run_wing_gong(example, grace) is not Answer.NOT_LINEARIZABLE:
@@ -109,7 +109,7 @@ def confirm_core(
         key=key,
         blocked=blocked,
         states=(),
-        prefix=as_of(relevant, end_rank),
+        prefix=prefix_operations(relevant, end_rank),
         window=tuple(example.operations),
         judge=example.model,
         sentence=format_sentence(blocked, key, explanation, history.source),
@@ -133,7 +133,9 @@ def _create_grace_meter(core: Sequence[Operation], model: Model, meter: Meter) -
 
 def _run_wing_gong(example: Subhistory, meter: Meter) -> Answer:
     """Return the answer of the Wing-Gong search for a candidate counterexample."""
-    return wing_gong.search(example.operations, merging_untaken(example.model, example.operations), meter).answer
+    return wing_gong.search(
+        example.operations, merge_unobserved_values(example.model, example.operations), meter
+    ).answer
 
 
 def _shorten(example: Subhistory, explanation: str, model: Model, meter: Meter) -> tuple[Subhistory, str]:
@@ -142,7 +144,7 @@ def _shorten(example: Subhistory, explanation: str, model: Model, meter: Meter) 
         return summarize_additions(example, explanation, model.initial, meter)
     if len(example.operations) > MAX_EXHAUSTIVE_CUTS and has_pairs(example.model):
         oracle = Oracle(example.model, meter.part(share=MINIMIZATION_SHARE), STEPS_PER_TEST)
-        with suppress(SpentError):
+        with suppress(BudgetExceededError):
             part = drop_early_pairs(History(example.operations, ""), example.model, oracle.rejects)
             return example._replace(operations=part.operations), explanation
     return example, explanation

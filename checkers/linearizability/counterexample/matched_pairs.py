@@ -13,9 +13,9 @@ from collections import defaultdict
 from collections.abc import Callable
 from itertools import chain
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.operations import outlined
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.queues import starts_empty
 
@@ -48,10 +48,10 @@ def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
 
     A dequeue that found the queue empty changes nothing, and is a pair by itself.
     """
-    returned = [~code for code in paced(history.columns.events) if code < 0]
+    returned = [~code for code in interruptible(history.columns.events) if code < 0]
     adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
     pairs, is_mutex = list[Pair](), model.datatype == "mutex"
-    for index, op in zip(returned, outlined(history.at(returned)), strict=True):
+    for index, op in zip(returned, iter_outlines(history.at(returned)), strict=True):
         name = None if is_mutex else op.result if op.f == "dequeue" else op.value
         if op.status != "ok":
             continue
@@ -65,6 +65,6 @@ def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
             pairs.append((others[len(same_role)], index))
         same_role.append(index)
     unpaired = sorted(set(range(len(history))).difference(chain.from_iterable(pairs)))
-    if any(op.f == "enqueue" and op.value is None for op in outlined(history.at(unpaired))):
+    if any(op.f == "enqueue" and op.value is None for op in iter_outlines(history.at(unpaired))):
         return [], [*range(len(history))]  # a dequeue of null may have removed an element
     return pairs, unpaired

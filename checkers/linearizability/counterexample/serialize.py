@@ -6,10 +6,10 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
-from splitbrain.checkers.history.display import UPDATES, has_result, shown
-from splitbrain.checkers.history.display_times import Times
+from splitbrain.checkers.history.display import UPDATES, format_value, has_result
+from splitbrain.checkers.history.display_times import TimeFormatter
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import plain
+from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.linearizability.counterexample.partial_linearization import find_longest_partial_linearization
 from splitbrain.checkers.linearizability.counterexample.value_graph import (
     add_writers,
@@ -25,7 +25,7 @@ MAX_VALUE_BYTES = 4_000  # as JSON
 
 def serialize_violation(violation: Violation) -> Counterexample:
     """Return the violation as the data that is stored in results and drawn in reports."""
-    rows, times = violation.rows, Times(violation.window, violation.span)
+    rows, times = violation.rows, TimeFormatter(violation.window, violation.span)
     left_out = len(violation.window) - len(rows)
     rule, shape = find_violated_rule(violation)
     return Counterexample(
@@ -39,21 +39,21 @@ def serialize_violation(violation: Violation) -> Counterexample:
         left_out=left_out,
         shortest=violation.shortest,
         operations=len(violation.prefix),
-        states=list(map(shown, violation.states[:MAX_STATES])),
+        states=list(map(format_value, violation.states[:MAX_STATES])),
         state_count=len(violation.states),
         order=[] if left_out else _serialize_partial_order(violation, rows),
         cycle=_serialize_cycle(violation),
     )
 
 
-def serialize_operation(op: Operation, times: Times) -> WindowOperation:
+def serialize_operation(op: Operation, times: TimeFormatter) -> WindowOperation:
     """Return an operation as plain data. Values above MAX_VALUE_BYTES are replaced by abbreviated strings."""
     values = {"actual": op.actual}
     if op.value is not None or op.f in UPDATES:
         values["value"] = op.value
     if op.status == "ok" and has_result(op):
         values["result"] = op.result
-    plain_values = {name: plain(value) for name, value in values.items() if value is not UNSET}
+    plain_values = {name: to_json_value(value) for name, value in values.items() if value is not UNSET}
     cut = tuple(name for name, value in plain_values.items() if len(msgspec.json.encode(value)) > MAX_VALUE_BYTES)
     return WindowOperation(
         text=str(op),
@@ -64,7 +64,7 @@ def serialize_operation(op: Operation, times: Times) -> WindowOperation:
         status=op.status,
         error=op.error,
         version=op.version,
-        **{name: shown(values[name]) if name in cut else value for name, value in plain_values.items()},
+        **{name: format_value(values[name]) if name in cut else value for name, value in plain_values.items()},
         cut=cut,
         call_time=op.call_time,
         return_time=op.return_time,
@@ -82,7 +82,7 @@ def _serialize_partial_order(violation: Violation, rows: Sequence[Operation]) ->
         steps = find_longest_partial_linearization(violation.window, violation.judge)
     except ModelError:
         return []
-    return [Step(row_of[step.operation.call_rank], shown(step.state)) for step in steps]
+    return [Step(row_of[step.operation.call_rank], format_value(step.state)) for step in steps]
 
 
 def _serialize_cycle(violation: Violation) -> list[Precedence]:

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.history import as_of
+from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.counterexample.enabling_writes import add_enabling_writes
 from splitbrain.checkers.linearizability.counterexample.explain import explain_subhistory, explain_version_conflict
@@ -34,7 +34,7 @@ from splitbrain.checkers.linearizability.counterexample.prefix import (
 from splitbrain.checkers.linearizability.cuts import find_latest_failing_cut
 from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.hints import PUTS
+from splitbrain.checkers.models.hints import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.queues import QUEUES
 
@@ -60,11 +60,11 @@ def choose_queue_core(history: History, decision: Decision, oracle: Oracle) -> C
     if not decision.core_is_final or not decision.core:
         return None
     # The sweep ignores the order of values that were added more than once, which may have been wrong earlier.
-    added = [op.value for op in history if op.f in PUTS] if len(history) <= MAX_BISECTED_OPERATIONS else []
+    added = [op.value for op in history if op.f in INSERTIONS] if len(history) <= MAX_BISECTED_OPERATIONS else []
     if len(set(added)) < len(added) and not is_first_failure(history, decision.blocked, decision, oracle):
         return None
     end = history.operations[decision.blocked].return_rank  # an enqueue may be pending when it is delivered twice
-    core = History(as_of([history.operations[index] for index in decision.core], end), history.source)
+    core = History(prefix_operations([history.operations[index] for index in decision.core], end), history.source)
     example = Subhistory(core.operations, oracle.model)
     if len(core) <= MAX_EXHAUSTIVE_CUTS:  # only to learn whether it is minimal
         minimized = minimize(core, example.blocked, oracle)
@@ -99,7 +99,7 @@ def choose_by_rules(history: History, blocked: int, decision: Decision, oracle: 
     )
     if not anomaly:
         return None
-    with suppress(SpentError):
+    with suppress(BudgetExceededError):
         candidate = _minimize_anomaly(anomaly, history, blocked, decision, oracle)
         if candidate or not oracle.is_out_of_budget:
             return candidate

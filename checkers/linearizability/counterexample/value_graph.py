@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models import Model, cas_argument
-from splitbrain.checkers.models.registers import holds_one_value, updates, value_after
+from splitbrain.checkers.models.registers import is_single_register, is_update, value_after
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -63,15 +63,15 @@ def build_value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGr
     import networkx as nx
 
     known = [
-        op for op in operations if holds_one_value(model) and model.is_relevant(op) and value_after(op) is not UNSET
+        op for op in operations if is_single_register(model) and model.is_relevant(op) and value_after(op) is not UNSET
     ]
-    operations_on: dict[str, list[Operation]] = {shown(model.initial): []}
+    operations_on: dict[str, list[Operation]] = {format_value(model.initial): []}
     for op in known:
         operations_on.setdefault(_format_new_value(op), []).append(op)
         if _is_cas(op):
             operations_on.setdefault(_format_old_value(op), [])
     writers = {
-        value: sum(map(updates, value_operations)) + (value == shown(model.initial))
+        value: sum(map(is_update, value_operations)) + (value == format_value(model.initial))
         for value, value_operations in operations_on.items()
     }
     if not known or max(writers.values()) > 1 or len(operations_on) > MAX_VALUES:
@@ -89,7 +89,7 @@ def build_value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGr
     for chain_before, chain_after in permutations(chains, 2):
         first = (
             None
-            if chain_before[0] == shown(model.initial)
+            if chain_before[0] == format_value(model.initial)
             else [op for value in chain_before for op in operations_on[value]]
         )
         _add_edge(
@@ -109,7 +109,7 @@ def add_writers(example: Sequence[Operation], prefix: Sequence[Operation], model
 
     A counterexample omits the writer of a value if the contradiction is clear without it, but the graph needs it.
     """
-    if not holds_one_value(model):
+    if not is_single_register(model):
         return [*example]
     selected = {op.call_rank: op for op in example}
     waiting = [*example]
@@ -121,7 +121,7 @@ def add_writers(example: Sequence[Operation], prefix: Sequence[Operation], model
             if value is not None
         }
         for other in prefix:
-            if updates(other) and other.call_rank not in selected and _format_new_value(other) in values:
+            if is_update(other) and other.call_rank not in selected and _format_new_value(other) in values:
                 selected[other.call_rank] = other
                 waiting.append(other)
     return [selected[rank] for rank in sorted(selected)]
@@ -175,12 +175,12 @@ def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
 
 
 def _format_old_value(cas: Operation) -> str:
-    return shown(cas_argument(cas)[0])
+    return format_value(cas_argument(cas)[0])
 
 
 def _format_new_value(operation: Operation) -> str:
-    return shown(value_after(operation))
+    return format_value(value_after(operation))
 
 
 def _is_cas(operation: Operation) -> bool:
-    return operation.f == "cas" and updates(operation)
+    return operation.f == "cas" and is_update(operation)

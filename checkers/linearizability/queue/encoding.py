@@ -4,16 +4,16 @@ from collections.abc import Sequence
 from itertools import count
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.columnar.value_table import NOTHING
+from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.linearizability.queue import encoding_kernel
 from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State
-from splitbrain.checkers.models.queues import priority, starts_empty
+from splitbrain.checkers.models.queues import priority_key, starts_empty
 
 DISCIPLINES = {"queue": FIFO, "stack": LIFO, "priority-queue": PRIORITY, "unordered-queue": UNORDERED}
 
@@ -42,11 +42,11 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
         backend.compile_inline(encoding_kernel.encode_recording)(
             calls, ends, code, event_values, recording.names.get(add_name, -1), role, codes
         )
-        if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.kept)):  # one code each
-            value, _ = backend.renumber(backend.array([NOTHING]), codes)
+        if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.interned)):  # one code each
+            value, _ = backend.renumber(backend.array([NONE_CODE]), codes)
             null, value = value[0], value[1:]
             return QueueRows(discipline, role, value) if mark_empty(role, value, null) else None
-        values = table.values(paced(backend.to_list(codes)))
+        values = table.values(interruptible(backend.to_list(codes)))
     else:
         role = backend.array(
             [IGNORED if op.status == "fail" else ADD if op.f == add_name else REMOVE for op in operations]
@@ -58,9 +58,9 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
             numbers.update(zip(_sort_by_priority({*values} - {None}), count(1)))
         except ModelError:  # the model's step will report the operation
             return None
-    value = backend.array([*map(numbers.setdefault, paced(values), count(1))])
+    value = backend.array([*map(numbers.setdefault, interruptible(values), count(1))])
     return QueueRows(discipline, role, value) if mark_empty(role, value, 0) else None
 
 
 def _sort_by_priority(values: set[Any]) -> list[State]:
-    return sorted(values, key=None if {*map(type, values)} in ({int}, {str}) else priority)
+    return sorted(values, key=None if {*map(type, values)} in ({int}, {str}) else priority_key)

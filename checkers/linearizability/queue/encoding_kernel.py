@@ -1,7 +1,7 @@
 """The inner loops that encode the operations of a queue or stack as roles and values."""
 
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK, TYPE, TYPE_BITS
-from splitbrain.checkers.history.columnar.value_table import NOTHING
+from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, EMPTY, IGNORED, REMOVE
 
@@ -14,11 +14,11 @@ def encode_recording(
         call, end = calls[operation], ends[operation]
         status = code[end] & TYPE if end >= 0 else INFO
         if status == FAIL:
-            role[operation], element[operation] = IGNORED, NOTHING
+            role[operation], element[operation] = IGNORED, NONE_CODE
         elif code[call] >> TYPE_BITS == add_code:
             role[operation], element[operation] = ADD, value[call]
         else:
-            role[operation], element[operation] = REMOVE, value[end] if status == OK else NOTHING
+            role[operation], element[operation] = REMOVE, value[end] if status == OK else NONE_CODE
 
 
 def mark_empty(role: Integers, value: Integers, null: int) -> bool:

@@ -10,10 +10,10 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.describe import did
-from splitbrain.checkers.history.display import listed, shown
+from splitbrain.checkers.history.describe import describe_operation
+from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
@@ -35,7 +35,7 @@ def decide(history: History, model: Model, meter: Meter, backend: Backend) -> De
     size, events = WORDS_PER_OPERATION * backend.word_bytes * len(history), len(history.columns.events)
     try:
         if not meter.spend(len(history), size):
-            raise SpentError
+            raise BudgetExceededError
         rows = encode_operations(history.operations, model, backend)
         if rows is None:
             return None
@@ -43,7 +43,7 @@ def decide(history: History, model: Model, meter: Meter, backend: Backend) -> De
         if decision is None or decision.answer is Answer.LINEARIZABLE or len(history) > MAX_BISECTED_OPERATIONS:
             return decision
         return _find_shortest_prefix(decision, history, lambda end: _PrefixSweeper(history, rows, end, meter, backend))
-    except SpentError:
+    except BudgetExceededError:
         return Decision(Answer.OUT_OF_BUDGET, QUEUE_ENGINE, progress=f"part of a sweep over {events} events")
     finally:
         meter.bytes -= size
@@ -58,13 +58,13 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
             middle, stride = max(high - stride, (low + high) // 2), 8 * stride
             low, high = (low, middle) if prefix(middle).is_rejected() else (middle, high)
         first = prefix(high).decide()
-    except SpentError:
+    except BudgetExceededError:
         return decision
     return first if first and 0 < len(first.core) <= max(SMALL_CORE, len(decision.core)) else decision
 
 
 class _PrefixSweeper:
-    """Sweeps over the first `end` events. All methods raise SpentError."""
+    """Sweeps over the first `end` events. All methods raise BudgetExceededError."""
 
     def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter, backend: Backend) -> None:
         self._operations, self._end, self._meter, self._backend = history.operations, end, meter, backend
@@ -112,7 +112,7 @@ class _PrefixSweeper:
         self._scalars[k.STUCK], event = k.NONE, 0
         while event < end and self._scalars[k.STUCK] == k.NONE:
             if not self._meter.read_clock():
-                raise SpentError
+                raise BudgetExceededError
             event = self._backend.compile_inline(kernel)(self._arrays, *more, event, min(end, event + EVENTS_PER_CALL))
         return int(self._scalars[k.STUCK])
 
@@ -184,7 +184,7 @@ class _PrefixSweeper:
         )
         last = max(sweep.ret[index] for index in core if sweep.ret[index] != NEVER)
         if last != deadline:
-            sentence = f", but {did(self._operations[stuck])}{sentence}"
+            sentence = f", but {describe_operation(self._operations[stuck])}{sentence}"
         blocked = ~int(sweep.events[max(last, self._backend.compile_inline(k.find_last_return)(sweep, deadline))])
         return _reject(core, sentence, blocked)
 
@@ -213,7 +213,7 @@ def _describe_blocked_removal(blockers: Sequence[Operation], indeterminate: int,
     if len(blockers) > 1 or indeterminate:
         where = "there" if discipline is None else "in its way"
         despite = f", even if unfinished operations took {indeterminate}" if indeterminate else ""
-        return f" while one of {listed([op.value for op in blockers])} was always {where}{despite}: {anomaly}"
+        return f" while one of {format_values([op.value for op in blockers])} was always {where}{despite}: {anomaly}"
     if discipline is None:
-        return f" after {did(blockers[0])}, and nothing had taken that: {anomaly}"
-    return f" before {shown(blockers[0].value)}, which {WHY_BLOCKING[discipline]}: {anomaly}"
+        return f" after {describe_operation(blockers[0])}, and nothing had taken that: {anomaly}"
+    return f" before {format_value(blockers[0].value)}, which {WHY_BLOCKING[discipline]}: {anomaly}"

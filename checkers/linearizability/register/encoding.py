@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import paced
-from splitbrain.checkers.history.columnar.arrays import chosen, computed, gathered
-from splitbrain.checkers.history.columnar.events import Numbers
+from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.columnar.arrays import gather, map_columns, select_indexes
+from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.columnar.value_table import KEPT, KIND, PAIR, UNSET_CODE, Code, ValueTable
+from splitbrain.checkers.history.columnar.value_table import INTERNED, KIND, PAIR, UNSET_CODE, Code, ValueTable
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.linearizability.register.zones_kernel import CAS, READ, WRITE
@@ -47,11 +47,11 @@ def encode_operations(operations: Sequence[Operation], initial: State) -> Regist
         return None
     if isinstance(operations, RecordedOperations):
         return _encode_recording(operations, initial)
-    number = Numbers({initial: 0})
+    number = Interner({initial: 0})
     return RegisterRows(
-        role=array("q", map(_classify_operation, paced(operations))),
-        old=array("q", [number[cas_argument(op)[0]] if op.f == "cas" else 0 for op in paced(operations)]),
-        new=array("q", [number.setdefault(value_after(op), len(number)) for op in paced(operations)]),
+        role=array("q", map(_classify_operation, interruptible(operations))),
+        old=array("q", [number[cas_argument(op)[0]] if op.f == "cas" else 0 for op in interruptible(operations)]),
+        new=array("q", [number.setdefault(value_after(op), len(number)) for op in interruptible(operations)]),
         call=array("q", [op.call_rank for op in operations]),
         ret=array("q", [op.return_rank for op in operations]),
         initial=0,
@@ -63,19 +63,19 @@ def _encode_recording(operations: RecordedOperations, initial: State) -> Registe
     """Return the columns for a columnar history, reusing the codes of its value table."""
     (examples, shape), recording = operations.shapes, operations.recording
     table, call, ret = recording.table, array("q", operations.calls), array("q", operations.ends)
-    role, start = gathered(array("q", map(_classify_operation, examples)), shape), table.code(initial)
-    value_events = computed(lambda call, end, role: call + (end - call) * (role == READ), call, ret, role)
-    old, new = array("q", [start]) * len(role), gathered(recording.value, value_events)
-    for index in paced(chosen([op.f == "cas" for op in examples], shape)):
+    role, start = gather(array("q", map(_classify_operation, examples)), shape), table.code(initial)
+    value_events = map_columns(lambda call, end, role: call + (end - call) * (role == READ), call, ret, role)
+    old, new = array("q", [start]) * len(role), gather(recording.value, value_events)
+    for index in interruptible(select_indexes([op.f == "cas" for op in examples], shape)):
         old[index], new[index] = table.parts(new[index]) or map(table.code, cas_argument(operations[index]))
         if role[index] == FAILED_CAS and recording.actual:
             new[index] = recording.actual[ret[index]]
-    for index in chosen([not op.returned for op in examples], shape):
+    for index in select_indexes([not op.returned for op in examples], shape):
         ret[index] = NEVER
     if canonicalize := _build_canonicalizer(table):
         old, new, start = (
-            array("q", map(canonicalize, paced(old))),
-            array("q", map(canonicalize, paced(new))),
+            array("q", map(canonicalize, interruptible(old))),
+            array("q", map(canonicalize, interruptible(new))),
             canonicalize(start),
         )
     return RegisterRows(role, old, new, call, ret, start)
@@ -95,12 +95,12 @@ def _build_canonicalizer(table: ValueTable) -> Callable[[Code], Code] | None:
 
     They may not: a pair gets a new code each time it occurs, and 1.0 equals 1.
     """
-    if not table.pairs and PLAIN.issuperset(map(type, table.kept)):
+    if not table.pairs and PLAIN.issuperset(map(type, table.interned)):
         return None
     first: dict[object, Code] = {}
 
     def canonicalize(code: Code) -> Code:
-        if code & KIND not in (KEPT, PAIR) or code == UNSET_CODE:
+        if code & KIND not in (INTERNED, PAIR) or code == UNSET_CODE:
             return code
         value = table.value(code)
         if isinstance(value, Number) and isfinite(value) and value == int(value):  # type: ignore[arg-type, call-overload]

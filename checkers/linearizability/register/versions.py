@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import Budget, Meter, paced
-from splitbrain.checkers.history.columnar.arrays import computed, gathered, where
-from splitbrain.checkers.history.columnar.columns import taken
+from splitbrain.checkers.budget import Budget, Meter, interruptible
+from splitbrain.checkers.history.columnar.arrays import gather, indexes_where, map_columns
+from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.events import NO_VERSION
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.describe import did
-from splitbrain.checkers.history.display import shown
+from splitbrain.checkers.history.describe import describe_operation
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
@@ -32,7 +32,7 @@ from splitbrain.checkers.linearizability.register.zones_kernel import CAS, WRITE
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.linearizability.witness import replay
 from splitbrain.checkers.models import Model, State, cas_argument
-from splitbrain.checkers.models.registers import updates, value_after
+from splitbrain.checkers.models.registers import is_update, value_after
 
 NAME = "versions"
 MAX_VERSION = 1 << 61  # so that sort keys fit into a machine word
@@ -51,13 +51,13 @@ def decide(operations: Sequence[Operation], model: Model, backend: Backend) -> D
         return decision or _reject_by_pair(operations, range(len(operations)), model)
     if model.datatype == "versioned-register":
         return Decision(Answer.LINEARIZABLE, NAME, order=order)
-    error = replay(taken(operations, order), operations, model)  # a custom step may be stricter
+    error = replay(select_operations(operations, order), operations, model)  # a custom step may be stricter
     return None if error else Decision(Answer.LINEARIZABLE, NAME, order=order, replayed=True)
 
 
 def _reject_by_pair(operations: Sequence[Operation], indexes: Sequence[int], model: Model) -> Decision | None:
     """Return a negative decision if two of these operations conflict, and the Wing-Gong search confirms it."""
-    candidates = [operations[index] for index in paced(indexes)]
+    candidates = [operations[index] for index in interruptible(indexes)]
     pair = find_conflict(candidates)
     if not pair or search(pair[:2], model.with_gaps or model, Meter(Budget())).answer is not Answer.NOT_LINEARIZABLE:
         return None
@@ -76,8 +76,8 @@ def _reject_by_pair(operations: Sequence[Operation], indexes: Sequence[int], mod
 def _extract_versions(operations: Sequence[Operation]) -> "array[int]":
     """Return the version that each operation reported, or NO_VERSION."""
     if isinstance(operations, RecordedOperations) and operations.recording.version:
-        return gathered(operations.recording.version, operations.ends)
-    versions = (op.version for op in paced(operations))
+        return gather(operations.recording.version, operations.ends)
+    versions = (op.version for op in interruptible(operations))
     return array(
         "q", [NO_VERSION if version is None or abs(version) > MAX_VERSION else version for version in versions]
     )
@@ -91,18 +91,22 @@ def _order_by_version(
     Otherwise return None. The second result then holds a few operations that may conflict, if any are known.
     """
     role, old, new, call, ret, value, _ = rows
-    returned = where(lambda ret: ret != NEVER, ret)
-    versions = gathered(version, returned)
-    if where(lambda version: (version < 0) | (version > MAX_VERSION), versions):
+    returned = indexes_where(lambda ret: ret != NEVER, ret)
+    versions = gather(version, returned)
+    if indexes_where(lambda version: (version < 0) | (version > MAX_VERSION), versions):
         return None, ()
-    keys = computed(
-        lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gathered(role, returned)
+    keys = map_columns(
+        lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gather(role, returned)
     )
     indeterminate, order, last = _list_indeterminate_updates(rows, returned), array("q"), -1
-    for index in paced(backend.to_words(backend.gather(returned, backend.argsort(backend.view(keys))))):
+    for index in interruptible(backend.to_words(backend.gather(returned, backend.argsort(backend.view(keys))))):
         before, is_update = _value_before(rows, index), role[index] in (WRITE, CAS)
         while (gap := version[index] - is_update - current) > 0:
-            legal = (candidate for candidate in paced(indeterminate) if _value_before(rows, candidate) in (None, value))
+            legal = (
+                candidate
+                for candidate in interruptible(indeterminate)
+                if _value_before(rows, candidate) in (None, value)
+            )
             if (
                 missing := next((candidate for candidate in legal if gap > 1 or before in (None, new[candidate])), None)
             ) is None:
@@ -123,9 +127,9 @@ def _order_by_version(
 
 def _list_indeterminate_updates(rows: RegisterRows, returned: Sequence[int]) -> list[int]:
     """Return the indeterminate updates. Those whose value was observed come last, to be saved for that observation."""
-    indexes = [index for index in where(lambda ret: ret == NEVER, rows.ret) if rows.role[index] in (WRITE, CAS)]
+    indexes = [index for index in indexes_where(lambda ret: ret == NEVER, rows.ret) if rows.role[index] in (WRITE, CAS)]
     written = {rows.new[index] for index in indexes}
-    seen = written and written.intersection(_value_before(rows, index) for index in paced(returned))
+    seen = written and written.intersection(_value_before(rows, index) for index in interruptible(returned))
     return sorted(indexes, key=lambda index: rows.new[index] in seen)
 
 
@@ -145,7 +149,7 @@ class Conflict(NamedTuple):
 
 def find_conflict(operations: Sequence[Operation]) -> Conflict | None:
     """Return two operations whose versions contradict real time or each other, or None."""
-    reported = [op for op in paced(operations) if op.version is not None and op.returned]
+    reported = [op for op in interruptible(operations) if op.version is not None and op.returned]
     return _find_real_time_conflict(reported) or _find_value_conflict(reported)
 
 
@@ -154,7 +158,7 @@ def _find_real_time_conflict(reported: Sequence[Operation]) -> Conflict | None:
     returns = sorted(reported, key=lambda op: op.return_rank)
     newest: Operation | None = None
     index = 0
-    for second in paced(sorted(reported, key=lambda op: op.call_rank)):
+    for second in interruptible(sorted(reported, key=lambda op: op.call_rank)):
         while index < len(returns) and returns[index].return_rank < second.call_rank:
             if newest is None or _version_key(returns[index]) > _version_key(newest):
                 newest = returns[index]
@@ -168,12 +172,12 @@ def _find_value_conflict(reported: Sequence[Operation]) -> Conflict | None:
     """Return two operations that observed different values for one version, or that both created it."""
     first: dict[int | None, Operation] = {}
     creator: dict[int | None, Operation] = {}
-    for op in paced(reported):
+    for op in interruptible(reported):
         if value_after(op) is not UNSET:
             other = first.setdefault(op.version, op)
             if value_after(other) != value_after(op):
                 return _build_conflict(other, op)
-        if updates(op) and creator.setdefault(op.version, op) is not op:
+        if is_update(op) and creator.setdefault(op.version, op) is not op:
             return _build_conflict(creator[op.version], op)
     return None
 
@@ -184,22 +188,22 @@ def explain_impossible_reply(op: Operation, initial: State) -> str:
         return ""
     if op.f == "cas" and op.status == "fail" and op.actual == cas_argument(op)[0]:
         return ", which is the value that it wanted to replace"
-    if updates(op) and op.version < 1:
+    if is_update(op) and op.version < 1:
         return ", but an update makes version 1 at least"
     if op.version == 0:
-        return f", but version 0 is the initial value, {shown(initial)}"
-    if op.f == "cas" and updates(op) and op.version == 1:
-        return f", but what had version 0 was the initial value, {shown(initial)}"
+        return f", but version 0 is the initial value, {format_value(initial)}"
+    if op.f == "cas" and is_update(op) and op.version == 1:
+        return f", but what had version 0 was the initial value, {format_value(initial)}"
     return ""
 
 
 def _build_conflict(op: Operation, other: Operation) -> Conflict:
     """Return the conflict between two operations, ordered by their returns."""
     first, second = sorted((op, other), key=lambda operation: operation.return_rank)
-    return Conflict(first, second, f", although {did(first)}")
+    return Conflict(first, second, f", although {describe_operation(first)}")
 
 
 def _version_key(operation: Operation) -> tuple[int, bool]:
     """Return the sort key of an operation: by version, with the update before the operations that observed it."""
     assert operation.version is not None
-    return operation.version, not updates(operation)
+    return operation.version, not is_update(operation)

@@ -19,9 +19,9 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from splitbrain.checkers.budget import between_passes, paced
+from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.arrays import gathered, where
+from splitbrain.checkers.history.columnar.arrays import gather, indexes_where
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.jit.loader import get_python_backend
@@ -69,15 +69,15 @@ def build_columns(
     if (rows := encode_operations(operations, initial)) is None:
         return None
     kind, old, new, call, ret, start, values = rows
-    for index in paced(where(_is_read_only_cas, kind, old, new)):
+    for index in interruptible(indexes_where(_is_read_only_cas, kind, old, new)):
         if kind[index] == BLIND_FAILED_CAS:
             return None
         if kind[index] == FAILED_CAS and old[index] == new[index] and ret[index] != NEVER:
             return index
         kind[index] = k.READ
-    indexes = where(lambda kind, ret: (kind != k.READ) | (ret != NEVER), kind, ret)
+    indexes = indexes_where(lambda kind, ret: (kind != k.READ) | (ret != NEVER), kind, ret)
     if len(indexes) < len(kind):
-        kind, old, new, call, ret = (gathered(column, indexes) for column in (kind, old, new, call, ret))
+        kind, old, new, call, ret = (gather(column, indexes) for column in (kind, old, new, call, ret))
     if values:
         olds, news = backend.view(old), backend.view(new)
     else:  # without a cas, nothing reads the old values, and the new ones stand in for them
@@ -95,7 +95,7 @@ def _is_read_only_cas(role: int, old: int, new: int) -> int:
 
 def seems_to_have_unique_values(history: History) -> bool:
     """Return whether the written values seem to be unique, judging by a sample."""
-    if history.columns.counted and 2 * len(history.columns.kinds) < len(history):
+    if history.columns.has_kinds and 2 * len(history.columns.kinds) < len(history):
         return False
     written = [operation.value for operation in history.operations[:64] if operation.f != "read"]
     return len(set(written)) * 4 >= len(written) * 3
@@ -133,7 +133,7 @@ def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
     kind, old, new, call, ret, initial, values = msgspec.structs.astuple(columns)
     compile_kernel, filled, count = backend.compile, backend.filled, len(kind)
 
-    between_passes(count)
+    check_deadline(count)
     producer, consumer = filled(values, k.NONE), filled(values, k.NONE)
     needed, culprits = filled(values, 0), filled(4, k.NONE)
     status = compile_kernel(k.link_values)(
@@ -147,7 +147,7 @@ def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
     first, last = filled(values, k.NONE), filled(values, k.NONE)
     compile_kernel(k.find_extreme_readers)(kind, new, call, ret, first, last)
 
-    between_passes(count)
+    check_deadline(count)
     start, low, high = filled(count + 1, 0), filled(count + 1, 0), filled(count + 1, 0)
     chains = compile_kernel(k.build_chains)(
         kind, new, call, ret, initial, producer, consumer, needed, first, last, start, low, high, culprits
@@ -155,7 +155,7 @@ def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
     if chains < 0:
         return _build_core(columns, producer, observer, ~chains, backend.to_list(culprits))
 
-    between_passes(count)
+    check_deadline(count)
     earliest, latest = filled(chains, 0), filled(chains, 0)
     compile_kernel(k.compute_zones)(chains, call, ret, low, high, earliest, latest)
     forwards, backwards = backend.partition_intervals(earliest, latest)
@@ -168,11 +168,11 @@ def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
         ends = [int(end) for chain in pair for end in (low[chain], high[chain])]
         return _build_core(columns, producer, observer, status, ends)
 
-    between_passes(count)
+    check_deadline(count)
     offset, grouped, witness = filled(values + 1, 0), filled(count, 0), filled(count, 0)
     compile_kernel(k.group_reads)(kind, new, offset, grouped)
     order = backend.argsort(major, minor)
-    between_passes(count)
+    check_deadline(count)
     length = compile_kernel(k.write_witness)(order, start, initial, new, consumer, needed, offset, grouped, witness)
     wrong = compile_kernel(k.replay_witness)(witness, length, kind, old, new, call, ret, initial, filled(count, 0))
     assert wrong == -1, f"the witness fails at operation {wrong}"

@@ -4,7 +4,7 @@ It finds a linearization quickly if there are many but states rarely repeat, as 
 would keep growing. It runs compiled on the bytecode of a built-in model, and otherwise calls the model's step function.
 """
 
-from splitbrain.checkers.budget import Meter, size_of
+from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.jit.loader import get_python_backend
@@ -97,5 +97,5 @@ class DepthFirstSearch:
         number = self._numbers.setdefault(exact_key(state), len(self._states))
         if number == len(self._states):
             self._states.append(state)
-            self.bytes += BYTES_PER_STATE + size_of(state)
+            self.bytes += BYTES_PER_STATE + estimate_size(state)
         return number

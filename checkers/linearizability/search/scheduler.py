@@ -15,7 +15,7 @@ from collections.abc import Callable
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.budget import Meter, size_of
+from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
@@ -299,7 +299,7 @@ class FrontierSearch:
             for other in self.layout.pending_kinds():
                 source.step(other, state)
         self._cells += len(source.table) - before
-        new = sum(BYTES_PER_STATE + size_of(state) for state in source.states[states:])
+        new = sum(BYTES_PER_STATE + estimate_size(state) for state in source.states[states:])
         return meter.spend(0, new + BYTES_PER_CELL * (len(source.table) - before))
 
     def _collect_states(self, limit: int | None) -> tuple[State, ...]:
@@ -307,7 +307,7 @@ class FrontierSearch:
         states, size = {}, 0
         for number in self.layout.current_states(MAX_STATES_COLLECTED):
             states[number] = self.states_source.state(number)
-            if (size := size + size_of(states[number])) > MAX_STATE_BYTES:
+            if (size := size + estimate_size(states[number])) > MAX_STATE_BYTES:
                 return ()
         first = nsmallest(limit or len(states), states, key=lambda number: repr(states[number]))
         return tuple(states.pop(number) for number in first) + tuple(states.values())

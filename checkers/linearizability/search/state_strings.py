@@ -1,7 +1,7 @@
 """States that are strings, represented as nodes of a trie that the search builds without calling the model."""
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.strings import Texts, encode
+from splitbrain.checkers.history.columnar.strings import StringTable, encode
 from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.search.backends import memory_class
@@ -16,7 +16,7 @@ MIN_NODES = 16
 class StringStates:
     """The strings that the operations on the current key can distinguish."""
 
-    def __init__(self, initial: str, strings: Texts, flags: list[int], backend: Backend) -> None:
+    def __init__(self, initial: str, strings: StringTable, flags: list[int], backend: Backend) -> None:
         start = encode(initial)
         self.backend, self.kind = backend, strings.kind
         self.initial_string = len(strings.blob), len(strings.blob) + len(start)
@@ -32,7 +32,7 @@ class StringStates:
         """Return the states of the model in this history, or None if they are not strings."""
         if not model.appends or not isinstance(model.initial, str):
             return None
-        strings = Texts.of(history.operations, model.reads, model.is_relevant)
+        strings = StringTable.of(history.operations, model.reads, model.is_relevant)
         if strings is None:
             return None
         flags = [classify_operation(model, shape) for shape in strings.shapes]

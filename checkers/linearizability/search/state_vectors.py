@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.history.columnar.events import Numbers
+from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
@@ -30,12 +30,12 @@ class VectorStates:
         relevant = iter(encoding.programs)
         programs = [() if kind_flag == IRRELEVANT else next(relevant) for kind_flag in flags]
         offsets = accumulate(map(len, programs), initial=len(programs) + 1)
-        keys, footprint_numbers = sorted(encoding.table), Numbers()
+        keys, footprint_numbers = sorted(encoding.table), Interner()
         table = len(keys), *keys, *map(encoding.table.get, keys)
-        self.rows = backend.array([*offsets, *chain.from_iterable(paced(programs)), *table])
+        self.rows = backend.array([*offsets, *chain.from_iterable(interruptible(programs)), *table])
         self.flags, self.footprints = backend.array(flags), backend.filled(len(flags), 0)
         if model.footprint:
-            self.footprints = backend.array([footprint_numbers[model.footprint(kind)] for kind in paced(kinds)])
+            self.footprints = backend.array([footprint_numbers[model.footprint(kind)] for kind in interruptible(kinds)])
         self.shape_flags, self.blob = backend.filled(0, 0), backend.view_bytes(b"")
         self.pool = VectorPool(encoding.initial, backend)
 
@@ -49,7 +49,7 @@ class VectorStates:
         present = set(columns.kind)  # a prefix keeps the kinds of later replies, which must not affect it
         flags = [
             classify_operation(model, kind) if n in present else IRRELEVANT
-            for n, kind in enumerate(paced(columns.kinds))
+            for n, kind in enumerate(interruptible(columns.kinds))
         ]
         relevant = [kind for kind, kind_flag in zip(columns.kinds, flags, strict=True) if kind_flag != IRRELEVANT]
         try:

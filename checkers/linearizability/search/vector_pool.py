@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from splitbrain.checkers.budget import between_passes
+from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
@@ -39,5 +39,5 @@ class VectorPool:
             FIRST,
         )
         while (vector := rehash(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
-            between_passes(COPY_CHUNK_WORDS)
+            check_deadline(COPY_CHUNK_WORDS)
         self.words = larger

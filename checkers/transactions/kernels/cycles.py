@@ -7,7 +7,7 @@ return leads to the barrier of the next call, and that to its own transaction an
 
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, PROCESS, RW, Dependencies, Table
 
@@ -38,14 +38,14 @@ def add_dependencies(graph: Graph, table: Table, found: Dependencies, last_kind:
     """
     width, transaction = graph.width, table.transaction
     barriers, commit = width * len(table.status), width - 1
-    for edge in paced(range(len(found.kind))):
+    for edge in interruptible(range(len(found.kind))):
         before, after, kind = found.before[edge], found.after[edge], found.kind[edge]
         if min(kind, RW) <= last_kind and (before < 0 or after < 0 or transaction[before] != transaction[after]):
             source = barriers + ~before if before < 0 else width * transaction[before] + (commit if kind < RW else 1)
             target = barriers + ~after if after < 0 else width * transaction[after] + (1 if kind < RW else commit)
             connect(graph, edge, source, target, kind)
     edge = len(found.kind)
-    for snapshot in paced(range(1, barriers if width == 3 else 0, width)):
+    for snapshot in interruptible(range(1, barriers if width == 3 else 0, width)):
         edge = connect(graph, edge, snapshot, snapshot + 1, FREE)
     return edge
 
@@ -54,7 +54,7 @@ def add_time(graph: Graph, table: Table, committed: Integers, kind: int, edge: i
     """Add that what has returned comes before what is called later: by anybody, or by the same PROCESS."""
     width = graph.width
     next_barrier = [NONE] * (len(table.status) if kind == PROCESS else 1)
-    for event in paced(table.events[::-1]):
+    for event in interruptible(table.events[::-1]):
         transaction = max(event, ~event)
         if committed[transaction] != 1:
             continue
@@ -80,7 +80,7 @@ def components(graph: Graph, events: Integers, component: Integers, order: Integ
     number, low = [0] * nodes, [0] * nodes
     path, waiting = [NONE], [NONE]
     visited, placed, cyclic = 0, 0, NONE
-    for turn in paced(range(len(events) + nodes)):
+    for turn in interruptible(range(len(events) + nodes)):
         node = width * ~events[turn] + width - 1 if turn < len(events) else turn - len(events)
         if node < 0 or number[node]:
             continue
@@ -120,7 +120,7 @@ def shortest_cycle(graph: Graph, component: Integers, cyclic: int, effort: int) 
     nodes = len(component)
     reached, via, towards, queue = [NONE] * nodes, [NONE] * nodes, [NONE] * nodes, [NONE] * (nodes + 1)
     best, fewest = [NONE], nodes + 1
-    for turn in paced(range(nodes + 1)):
+    for turn in interruptible(range(nodes + 1)):
         if fewest == 2 or (turn and effort < 0):
             return best, fewest == 2
         start = queue[0] = turn - 1 if turn else cyclic
@@ -151,7 +151,7 @@ def shortest_cycle(graph: Graph, component: Integers, cyclic: int, effort: int) 
 def cycles_of_two(graph: Graph, component: Integers, key: Integers, before: Integers, effort: int) -> list[int]:
     """Return two edges, or NONE twice, for each kind of cycle between two transactions: most known anomalies."""
     found = [NONE] * (2 * KINDS_OF_PAIRS)
-    for node in paced(range(len(component))):
+    for node in interruptible(range(len(component))):
         back = graph.first_edge[node]
         while back != NONE and effort > 0:
             other = graph.source[back]

@@ -7,7 +7,7 @@ comes after the last known version of its key, and after all that read that vers
 
 from typing import NamedTuple
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK
 from splitbrain.checkers.jit.backend import Integers
 
@@ -65,9 +65,9 @@ def resolve(table: Table, dirty: bool) -> tuple[int, int]:
     """
     action, key, first, values = table.action, table.key, table.first_value, table.values
     begins = [1] * (table.keys + 1)  # each key has a hash table of its own, which stays in the cache while it is in use
-    for step in paced(range(len(action))):
+    for step in interruptible(range(len(action))):
         begins[key[step] + 1] += 2 * (action[step] == WRITE)
-    for number in paced(range(table.keys)):
+    for number in interruptible(range(table.keys)):
         begins[number + 1] += begins[number]
     writers = [NONE] * begins[-1]
 
@@ -78,17 +78,17 @@ def resolve(table: Table, dirty: bool) -> tuple[int, int]:
             slot = slot + 1 if slot + 1 < end else begin
         return slot
 
-    for step in paced(range(len(action))):
+    for step in interruptible(range(len(action))):
         if action[step] == WRITE:
             slot = slot_of(step, values[first[step]])
             if writers[slot] == NONE or table.status[table.transaction[writers[slot]]] == FAIL:
                 writers[slot] = step
             elif table.status[table.transaction[step]] != FAIL:
                 return writers[slot], step
-    for step in paced(range(len(action) if dirty else 0)):
+    for step in interruptible(range(len(action) if dirty else 0)):
         if action[step] == WRITE and table.status[table.transaction[step]] == FAIL:
             writers[slot_of(step, values[first[step]])] = step
-    for step in paced(range(len(action))):
+    for step in interruptible(range(len(action))):
         if action[step] == READ:
             for place in range(first[step], first[step + 1]):
                 values[place] = writers[slot_of(step, values[place])]
@@ -97,7 +97,7 @@ def resolve(table: Table, dirty: bool) -> tuple[int, int]:
 
 def link_own_writes(table: Table, versions: Versions) -> None:
     latest = [NONE] * table.keys
-    for transaction in paced(range(len(table.status))):
+    for transaction in interruptible(range(len(table.status))):
         first, end = table.first_step[transaction], table.first_step[transaction + 1]
         if table.status[transaction] == OK:
             versions.committed[transaction] = 1
@@ -119,7 +119,7 @@ def flag(versions: Versions, flaw: int, read: int, other: int) -> None:
 
 def find_internal(table: Table, versions: Versions) -> None:
     """Flag the reads that do not end with what their own transaction had written."""
-    for read in paced(range(len(table.action))):
+    for read in interruptible(range(len(table.action))):
         if table.action[read] == READ:
             own, place = versions.previous[read], table.first_value[read + 1] - 1
             while own != NONE and place >= table.first_value[read] and table.values[place] == own:
@@ -137,7 +137,7 @@ def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
     """
     values, transaction, previous = table.values, table.transaction, versions.previous
     read_by, latest = [NONE] * len(transaction), [NONE] * len(transaction)
-    for read in paced(range(len(transaction))):
+    for read in interruptible(range(len(transaction))):
         if table.action[read] != READ:
             continue
         first, seen, end = table.first_value[read], 0, end_of_foreign(table, read)
@@ -188,7 +188,7 @@ def end_of_foreign(table: Table, read: int) -> int:
 def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
     """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it."""
     values, first, seen, longest = table.values, table.first_value, versions.seen, versions.longest
-    for step in paced(range(len(seen))):
+    for step in interruptible(range(len(seen))):
         key, other = table.key[step], longest[table.key[step]]
         if versions.final[step] == step:
             versions.unordered[step] = versions.committed[table.transaction[step]]
@@ -197,7 +197,7 @@ def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
             is_later = is_tie and values[first[step] + seen[step] - 1] > values[first[other] + seen[other] - 1]
             if other == NONE or seen[step] > seen[other] or is_later:
                 longest[key] = step
-    for read in paced(range(len(seen) if table.are_lists else 0)):
+    for read in interruptible(range(len(seen) if table.are_lists else 0)):
         other = longest[table.key[read]]
         for place in range(seen[read]):
             mine, theirs = values[first[read] + place], values[first[other] + place]
@@ -223,7 +223,7 @@ def of_reads(table: Table, versions: Versions, found: Dependencies, first_reader
     """
     values, first, seen, final = table.values, table.first_value, versions.seen, versions.final
     count = 0
-    for read in paced(range(len(seen))):
+    for read in interruptible(range(len(seen))):
         key = table.key[read]
         longest = versions.longest[key]
         known = 0 if longest == NONE else seen[longest]
@@ -247,7 +247,7 @@ def of_reads(table: Table, versions: Versions, found: Dependencies, first_reader
 
 def of_unordered(table: Table, versions: Versions, found: Dependencies, first_reader: Integers, count: int) -> int:
     """Add what comes before each unordered write, and return the new number of dependencies."""
-    for write in paced(range(len(table.key))):
+    for write in interruptible(range(len(table.key))):
         if versions.unordered[write] == 1:
             key = table.key[write]
             longest = versions.longest[key]
@@ -264,11 +264,11 @@ def of_overwrites(table: Table, versions: Versions, found: Dependencies, count: 
     """Add that the readers of a register's value come before a transaction that read it too and then replaced it."""
     first_reader = [NONE] * len(table.key)
     reads = [read for read in range(len(table.key)) if versions.seen[read] == 1 and versions.flawed[read] != 1]
-    for read in paced(reads):
+    for read in interruptible(reads):
         version = table.values[table.first_value[read]]
         if versions.final[read] != NONE and first_reader[version] == NONE:
             first_reader[version] = read
-    for read in paced(reads):
+    for read in interruptible(reads):
         first = first_reader[table.values[table.first_value[read]]]
         if first != NONE:
             count = depend(found, count, read, versions.final[first], RW)

@@ -3,7 +3,7 @@
 A schedule has t where transaction t takes its snapshot, and ~t where it commits.
 """
 
-from splitbrain.checkers.budget import paced
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, OK
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, READ, WRITE, Table
@@ -12,7 +12,7 @@ from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS,
 def fill(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:
     """Write the schedule that an order of nodes stands for, and its commits alone. Return the number of these."""
     moments = count = 0
-    for node in paced(order):
+    for node in interruptible(order):
         transaction = node // width
         if transaction < len(committed) and committed[transaction] == 1:
             if node % width == 1:
@@ -28,14 +28,14 @@ def respects_replies(table: Table, schedule: Integers, time: int) -> bool:
     """Return whether all that succeeded and none that failed take place, in the order of PROCESS, REALTIME or NONE."""
     count = len(table.status)
     snapshot, commit, latest = [NONE] * count, [NONE] * count, [NONE] * count
-    for moment, event in enumerate(paced(schedule)):
+    for moment, event in enumerate(interruptible(schedule)):
         if event >= 0 and snapshot[event] == NONE and table.status[event] != FAIL:
             snapshot[event] = moment
         elif event < 0 and snapshot[~event] != NONE and commit[~event] == NONE:
             commit[~event] = moment
         else:
             return False
-    for event in paced(table.events):
+    for event in interruptible(table.events):
         transaction = max(event, ~event)
         session = table.process[transaction] if time == PROCESS else 0
         if commit[transaction] == NONE:
@@ -52,7 +52,7 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
     """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
     position = [NONE] * len(table.key)  # of each write among those of its key
     writer, written, committed = [NONE] * table.keys, [0] * table.keys, [0] * table.keys
-    for event in paced(schedule):
+    for event in interruptible(schedule):
         transaction = max(event, ~event)
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             key = table.key[step]
@@ -77,13 +77,13 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
 def reads_committed(table: Table, commits: Integers, seen: Integers) -> bool:
     """Return whether each read saw a version that these commits make before its own."""
     position, moment, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
-    for now, transaction in enumerate(paced(commits)):
+    for now, transaction in enumerate(interruptible(commits)):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             moment[step] = now
             if table.action[step] == WRITE:
                 position[step] = written[table.key[step]] if table.are_lists else 0
                 written[table.key[step]] += 1
-    for read in paced(range(len(seen))):
+    for read in interruptible(range(len(seen))):
         for place in range(seen[read]):
             write = table.values[table.first_value[read] + place]
             if position[write] != place or moment[write] > moment[read]:
@@ -94,12 +94,12 @@ def reads_committed(table: Table, commits: Integers, seen: Integers) -> bool:
 def reads_uncommitted(table: Table, commits: Integers, seen: Integers, final: Integers) -> bool:
     """Return whether each read saw the writers of its key in the order of these commits, all but the last finished."""
     position, writers = [NONE] * len(seen), [0] * table.keys
-    for transaction in paced(commits):
+    for transaction in interruptible(commits):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             if table.action[step] == WRITE:
                 position[step] = writers[table.key[step]] if table.are_lists else 0
                 writers[table.key[step]] += final[step] == step
-    for read in paced(range(len(seen))):
+    for read in interruptible(range(len(seen))):
         for place in range(seen[read]):
             write = table.values[table.first_value[read] + place]
             if position[write] != place or (place < seen[read] - 1 and final[write] != write):

@@ -20,13 +20,13 @@ from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.formats.files import history_in
 from splitbrain.checkers.formats.reader import USUAL
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.file_limits import DEFAULT
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
 from splitbrain.checkers.inference.initial_value import read_initial_value
 from splitbrain.checkers.linearizability.counterexample import serialize as explained
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.normalize_replies import translated
+from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.catalogue.isolation import recorded_isolation
 from splitbrain.harness.catalogue.run_files import load_row
@@ -177,7 +177,7 @@ def _of_file(path: Path, meant: FileMeaning) -> Report:
     history = reading.history
     result = _judged(reading, meant, Budget(seconds=_CHECK_LIMIT_S))
     if result.violation is not None and "dequeue" in result.violation.judge.operations:
-        history = translated(history, result.violation.judge)  # the window has a drain as its dequeues
+        history = normalize_history(history, result.violation.judge)  # the window has a drain as its dequeues
     scale = Scale.of(history)
     example = _found(result)
     data = _data(history, Spans(history, scale), scale, [], example, None, [])
@@ -225,7 +225,7 @@ def _checked(history: History, limit_s: float, workload: str = "", isolation: st
 
 def _judged(reading: formats.Reading, meant: FileMeaning, budget: Budget) -> Result:
     """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` for a model or level."""
-    initial = read_initial_value(meant.init, DEFAULT)
+    initial = read_initial_value(meant.init, DEFAULT_LIMITS)
     try:
         return (
             ModelCheck(reading, meant.model, initial, Meter(budget, PausableClock()), isolation=meant.isolation)

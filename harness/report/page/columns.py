@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.history.display import argument, outcome
-from splitbrain.checkers.history.display_times import NANOSECONDS
+from splitbrain.checkers.history.display import format_argument, format_outcome
+from splitbrain.checkers.history.display_times import MIN_NANOSECOND_SPAN
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.page.data import OperationColumns
 
@@ -34,7 +34,7 @@ class Scale(NamedTuple):
         first, last = history.operations[0], history.operations[-1]
         if first.call_time is None or last.call_time is None:
             return cls(0, 1, timed=False)
-        in_ns = isinstance(last.call_time, int) and last.call_time - first.call_time >= NANOSECONDS
+        in_ns = isinstance(last.call_time, int) and last.call_time - first.call_time >= MIN_NANOSECOND_SPAN
         return cls(min(first.call_time, 0) if in_ns else first.call_time, 1e6 if in_ns else 1, timed=in_ns)
 
     def ms(self, moment: float) -> float:
@@ -97,8 +97,8 @@ def columns(operations: Iterable[Operation], scale: Scale) -> OperationColumns:
         made.f.append(texts.number(str(one.f)))
         made.key.append(texts.number("" if one.key is None else str(one.key)))
         made.status.append(_STATUS[one.status])
-        made.argument.append(texts.number(argument(one.f, None, one.value).strip()))
-        made.answer.append(texts.number(outcome(one).strip()))
+        made.argument.append(texts.number(format_argument(one.f, None, one.value).strip()))
+        made.answer.append(texts.number(format_outcome(one).strip()))
         made.line.append(one.line)
         made.return_line.append(one.return_line)
         before_us = call_us

@@ -56,7 +56,7 @@ def _kinds(operations: Sequence[Operation]) -> tuple[list[Kind], list[int]]:
 def _moments(operations: Sequence[Operation], timed: bool) -> tuple[Sequence[float], Sequence[float]]:
     """Return the calls and the returns, as times or else as ranks."""
     if isinstance(operations, RecordedOperations):
-        return operations.moments(timed)
+        return operations.endpoints(timed)
     if not timed:
         return [one.call_rank for one in operations], [one.return_rank if one.returned else nan for one in operations]
     calls = [one.call_rank if one.call_time is None else one.call_time for one in operations]

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import Budget, Event, History, HistoryError, Operation, Verdict, check, formats
-from splitbrain.checkers.budget import Meter, SpentError
+from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.files import UNPACKED_FREELY, open_binary
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.columnar.value_table import depth
+from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits
 
 LINE = '{"type":"%s","process":0,"f":"%s","value":%s}\n'
@@ -80,7 +80,7 @@ def test_a_value_that_is_nested_too_deep_is_no_value_from_python_either() -> Non
 
 
 def test_the_nesting_is_that_of_lists_sets_and_maps() -> None:
-    assert [depth(value, 9) for value in (1, "[[", [], [1, [2]], [[], [[[]]]], {1: {2: [3]}}, {(1,)})] == [
+    assert [nesting_depth(value, 9) for value in (1, "[[", [], [1, [2]], [[], [[[]]]], {1: {2: [3]}}, {(1,)})] == [
         0, 0, 1, 2, 4, 3, 2,
     ]  # fmt: skip
 
@@ -193,7 +193,9 @@ def test_the_time_of_a_check_begins_with_its_first_byte(tmp_path: Path) -> None:
     edn = EDN % ("invoke", "write", 1) + EDN % ("ok", "write", 1)
     for text in (WRITE % (1, 1), edn):
         path.write_text(text * 20_000)
-        with pytest.raises(SpentError, match=r"the time budget of 3 s is spent while .*long\.jsonl was read, after"):
+        with pytest.raises(
+            BudgetExceededError, match=r"the time budget of 3 s is spent while .*long\.jsonl was read, after"
+        ):
             formats.read(path, meter=Meter(Budget(seconds=3), Ticking()))
 
 
@@ -203,14 +205,16 @@ def test_pairing_is_on_the_clock_too() -> None:
     recording = Recording("h", meter)
     recording.extend(enumerate([Event(type="invoke", process=0, f="read")] * 3, 1))
     ticking.now = 100
-    with pytest.raises(SpentError, match="the time budget of 10 s is spent after 0 of 3 events were paired"):
+    with pytest.raises(BudgetExceededError, match="the time budget of 10 s is spent after 0 of 3 events were paired"):
         recording.pair()
 
 
 def test_what_is_read_counts_as_memory(tmp_path: Path) -> None:
     path = tmp_path / "long.jsonl"
     path.write_text((WRITE % (1, 1)) * 20_000)
-    with pytest.raises(SpentError, match=r"the memory budget of 500000 bytes is spent while .* was read, after line"):
+    with pytest.raises(
+        BudgetExceededError, match=r"the memory budget of 500000 bytes is spent while .* was read, after line"
+    ):
         formats.read(path, meter=Meter(Budget(bytes=500_000)))
     meter = Meter(Budget(bytes=50_000_000))
     history = formats.read(path, meter=meter)
@@ -221,7 +225,7 @@ def test_what_is_read_counts_as_memory(tmp_path: Path) -> None:
 def test_a_line_that_memory_does_not_hold_is_not_read(tmp_path: Path) -> None:
     path = file(tmp_path, WRITE % ('"' + "x" * 5_000_000 + '"', 1))
     with pytest.raises(
-        SpentError, match="history:1: the memory budget of 1000000 bytes is spent while this line was read"
+        BudgetExceededError, match="history:1: the memory budget of 1000000 bytes is spent while this line was read"
     ):
         formats.read(path, meter=Meter(Budget(bytes=1_000_000)))
 
@@ -240,7 +244,7 @@ def test_a_pipe_that_nobody_writes_to_is_waited_for_as_long_as_there_is_time(tmp
     writer.start()
     try:
         with pytest.raises(
-            SpentError, match=r"the time budget of 0\.2 s is spent while .*pipe was read, after 100 bytes"
+            BudgetExceededError, match=r"the time budget of 0\.2 s is spent while .*pipe was read, after 100 bytes"
         ):
             formats.read(pipe, meter=Meter(Budget(seconds=0.2)))
     finally:

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import History, Operation, check, formats, models
-from splitbrain.checkers.history.timestamps import stamp
-from splitbrain.checkers.models.initial_values import beginnings
+from splitbrain.checkers.history.timestamps import parse_timestamp
+from splitbrain.checkers.models.initial_values import candidate_initial_values
 from support.check_command import run
 from support.checker_oracle import is_linearizable, register_history
 
@@ -19,7 +19,7 @@ Expect = Callable[..., None]
 
 @pytest.fixture(params=[50_000, 0], ids=["short", "in columns"])
 def expect(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Expect:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", request.param)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", request.param)
 
     def expect(text: str, code: int, said: str = "", options: str = "") -> None:
         (tmp_path / "h").write_text(text)
@@ -199,8 +199,12 @@ def test_times_are_shown_whatever_their_form(expect: Expect, time: Callable[[int
 
 
 def test_dates_keep_their_zones_and_nanoseconds() -> None:
-    assert stamp("1970-01-01T02:00:01.000000007+02:00") == stamp("1970-01-01 00:00:01,000000007") == 10**9 + 7
-    assert stamp("1970-13-01T00:00:00Z") is None
+    assert (
+        parse_timestamp("1970-01-01T02:00:01.000000007+02:00")
+        == parse_timestamp("1970-01-01 00:00:01,000000007")
+        == 10**9 + 7
+    )
+    assert parse_timestamp("1970-13-01T00:00:00Z") is None
 
 
 def test_nan_is_no_time_and_no_value(expect: Expect) -> None:
@@ -272,18 +276,20 @@ def test_no_initial_value_is_better_than_those_that_are_tried() -> None:
 
     for random in map(Random, range(300)):
         history = register_history(random, 7, unique=False, blind_cas=True).part(range(2, 7))
-        assert any(fits(history, one) for one in beginnings(history)) >= any(fits(history, one) for one in range(8))
+        assert any(fits(history, one) for one in candidate_initial_values(history)) >= any(
+            fits(history, one) for one in range(8)
+        )
 
 
 MISTYPED = {
-    "register": (("write", 1), ("read", "1"), "1 was written as a number and read as text"),
-    "cas-register": (("write", 1), ("read", {"value": 1}), "is a map, unlike all that was written"),
-    "kv": (("put", 1), ("get", "1"), "read as text"),
-    "queue": (("enqueue", "1"), ("dequeue", 1), "written as text and read as a number"),
-    "set": (("add", 1), ("read", ["1"]), "read as text"),
+    "register": (("write", 1), ("read", "1"), "1 was written as a number and read as a string"),
+    "cas-register": (("write", 1), ("read", {"value": 1}), "is a map, unlike all written values"),
+    "kv": (("put", 1), ("get", "1"), "read as a string"),
+    "queue": (("enqueue", "1"), ("dequeue", 1), "written as a string and read as a number"),
+    "set": (("add", 1), ("read", ["1"]), "read as a string"),
     "counter": (("add", 1), ("read", "1"), "where model counter has a number"),
     "bank": (("transfer", [0, 1, 5]), ("read", "timeout"), "where model bank has a map"),
-    "multi-register": (("write", {"x": 1}), ("read", {"x": "1"}), "read as text"),
+    "multi-register": (("write", {"x": 1}), ("read", {"x": "1"}), "read as a string"),
 }
 
 

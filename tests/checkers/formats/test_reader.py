@@ -327,7 +327,7 @@ MISTAKES = {
     ),
     "odd-index": (
         "{:index 1.5, :process 0, :type :invoke, :f :read}\n",
-        "history:1: index 1.5; an index must be a whole",
+        "history:1: index 1.5; an index must be an integer",
     ),
     "json-time": (JSON % '"time":"noon"', "history:1: time 'noon'; a time must be"),
     "json-index": (JSON % '"index":1.5', "history:1: index 1.5; an index must be"),

@@ -7,7 +7,7 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain.checkers import Event, History, check, models
-from splitbrain.checkers.history.columnar.operations import outlined
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
@@ -18,9 +18,11 @@ from support.fuzz import made
 @pytest.fixture(autouse=True, params=["one by one", "by numpy"])
 def in_columns(request, monkeypatch):
     numpy = pytest.importorskip("numpy") if request.param == "by numpy" else None
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.arrays._numpy", lambda size: numpy if size else None)
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.operations.OUTLINED", 3)
+    monkeypatch.setattr(
+        "splitbrain.checkers.history.columnar.arrays._numpy_for_size", lambda size: numpy if size else None
+    )
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.operations.OUTLINE_BATCH_SIZE", 3)
 
 
 def recorded(seed):
@@ -42,7 +44,7 @@ def recorded(seed):
 def test_a_step_cannot_tell_outlines_from_operations():
     for seed in range(300):
         history, _ = recorded(seed)
-        assert [*map(kind_key, outlined(history.operations))] == [*map(kind_key, history)], seed
+        assert [*map(kind_key, iter_outlines(history.operations))] == [*map(kind_key, history)], seed
 
 
 def test_each_key_gets_its_own_operations_and_events():

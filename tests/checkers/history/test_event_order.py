@@ -255,10 +255,10 @@ def test_a_long_history_is_made_of_the_same_operations(monkeypatch: pytest.Monke
                 events[place] = replace(event, key=keys[event.process], **(told if random.random() < 0.5 else {}))
         short = History.of_events(events)
         with monkeypatch.context() as patched:
-            patched.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+            patched.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
             long = History.of_events(events)
         assert list(long) == list(short.operations) == [long.operations[place] for place in range(len(long))]
-        assert not long.columns.counted
+        assert not long.columns.has_kinds
         returned = [~code for code in short.columns.events if code < 0]
         parts = [(long, short), *zip(long.by_key(), short.by_key(), strict=True)]
         for one, other in parts[:]:
@@ -277,7 +277,7 @@ def plain(operation: Operation) -> Operation:
 
 
 def test_a_long_history_is_longer_than_what_is_made_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 100)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 100)
     events = [replace(one, process=0) for _ in range(51) for one in stamped(0, 1, 2, 3)]
     history = History.of_events(events)
     assert not isinstance(history.operations, list)

@@ -78,17 +78,17 @@ MISTAKES = {
     "type": ([event(0, "begin")], "h:1: type 'begin'; expected one of invoke, ok, fail, info"),
     "no-f": ([event(0, "invoke", f="")], "h:1: f ''; f must be the name of an operation"),
     "f": ([event(0, "invoke", f=None)], "h:1: f None"),  # type: ignore[arg-type]
-    "process": ([event(0, "invoke", None)], "h:1: process None; a process must be a whole number or a string"),  # type: ignore[arg-type]
+    "process": ([event(0, "invoke", None)], "h:1: process None; a process must be an integer or a string"),  # type: ignore[arg-type]
     "boolean-process": ([event(0, "invoke", True)], "h:1: process True"),
     "time": ([Event(time="noon", type="invoke", process=0, f="read")], "h:1: time 'noon'; a time must be a number"),  # type: ignore[arg-type]
     "boolean-time": ([Event(time=True, type="invoke", process=0, f="read")], "h:1: time True"),
     "index-as-text": (
         [Event(index="1", type="invoke", process=0, f="read")],
-        "h:1: index '1'; an index must be a whole",
+        "h:1: index '1'; an index must be an integer",
     ),  # type: ignore[arg-type]
     "version": (
         [event(0, "invoke"), event(1, "ok", version="1")],
-        "h:2: version '1'; a version must be a whole number",
+        "h:2: version '1'; a version must be an integer",
     ),
     "error": ([event(0, "invoke"), event(1, "fail", error=7)], "h:2: error 7; an error must be a string"),
     "actual": ([event(0, "invoke"), event(1, "fail", actual=float("nan"))], "h:2: actual nan does not equal itself"),

@@ -266,10 +266,10 @@ def test_an_event_that_only_repeats_the_argument_reports_nothing() -> None:
 
 
 def test_a_counter_takes_whole_numbers() -> None:
-    with pytest.raises(ModelError, match=r"operation 0: model counter .*: a counter adds whole numbers, not 1\.5"):
+    with pytest.raises(ModelError, match=r"operation 0: model counter .*: a counter adds integers, not 1\.5"):
         check([op("add", 0, 1, value=1.5)], "counter")
     for initial in (0.5, True, "1"):
-        with pytest.raises(ModelError, match="model counter: the initial value must be a whole number, not"):
+        with pytest.raises(ModelError, match="model counter: the initial value must be an integer, not"):
             models.counter(initial)
 
 
@@ -278,7 +278,7 @@ def test_a_long_history_does_not_blame_a_read_for_a_malformed_addition(amount: o
     before = [op("read", 2 * n, 2 * n + 1, result=0) for n in range(MAX_BISECTED_OPERATIONS)]
     now = 2 * len(before)
     last = [op("add", now, now + 3, value=amount, result=total), op("read", now + 1, now + 2, result=1)]
-    with pytest.raises(ModelError, match="a counter adds whole numbers"):
+    with pytest.raises(ModelError, match="a counter adds integers"):
         check(before + last, "counter")
 
 
@@ -298,7 +298,7 @@ def test_several_registers_begin_with_nothing_else(initial: object) -> None:
 @pytest.mark.parametrize("name", ["kv", "kv-unsplit"])
 def test_no_text_stands_for_those_that_nobody_sees(name: str) -> None:
     odd = "\0 a text that no get can see"
-    for got in (odd, "a text that no get sees"):
+    for got in (odd, "a string that no get sees"):
         history = [op("put", 0, 1, key="a", value="q"), op("append", 2, 3, key="a", value="r")]
         assert verdicts([*history, op("get", 4, 5, key="a", result=got)], name) == {INVALID}
         assert verdicts([op("put", 0, 1, key="a", value=got), op("get", 4, 5, key="a", result=got)], name) == {VALID}

@@ -63,8 +63,8 @@ def slow_compiler(monkeypatch):
         uncompiled(21)
         return items
 
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.paced", compiling)
-    monkeypatch.setattr("splitbrain.checkers.transactions.kernels.dependencies.paced", compiling)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.interruptible", compiling)
+    monkeypatch.setattr("splitbrain.checkers.transactions.kernels.dependencies.interruptible", compiling)
     with event.install_listener("numba:compile", compilations):
         yield lambda: 3600 * len(compilations.buffer)
     assert uncompiled.signatures

@@ -170,7 +170,7 @@ def test_the_fuzz_test_finds_nothing_in_its_first_histories_and_asks_every_engin
 def test_it_finds_nothing_where_operations_are_made_when_they_are_asked_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     count, mistake = judged((0, 1200, 9, str(tmp_path)))
     assert mistake == ""
     assert all(count[f"auto: {engine}"] for engine in ("register", "versions"))

@@ -103,25 +103,25 @@ def test_where_none_fits_the_option_is_named(name: str) -> None:
 
 @pytest.mark.parametrize("names", [["add", "write"], ["enqueue", "purge"], ["append", "read"], ["re\nad"]])
 def test_where_no_model_knows_the_operations_they_are_named(names: list[str]) -> None:
-    with pytest.raises(ModelError, match=r"no built-in model has all of .*; the Python API takes"):
+    with pytest.raises(ModelError, match=r"no built-in model has all of .*; the Python API accepts"):
         guessed(*((name, None, None) for name in names))
 
 
 def test_the_model_that_knows_most_operations_is_offered() -> None:
     with pytest.raises(ModelError, match=r"If it is a kv \(append, del, get, put\), rename or omit set$"):
         guessed(*((name, None, None) for name in ("set", "get", "del")))
-    with pytest.raises(ModelError, match=r"models of your own$"):
+    with pytest.raises(ModelError, match=r"custom models$"):
         guessed(("sell", None, None))
 
 
 def test_a_long_history_is_not_looked_at_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 10)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 10)
     kinds: list[EventType] = ["invoke", "ok"]
     for f, model in (("write", "register"), ("push", "stack"), ("cas", "cas-register")):
         events = [Event(type=kind, process=0, f=f, value=[n, n]) for n in range(20) for kind in kinds]
         history = History.of_events(events)
         assert models.guess(history) == model
-        assert not history.columns.counted
+        assert not history.columns.has_kinds
     events = [Event(type=kind, process=0, f="write", value=n, version=n + 1) for n in range(20) for kind in kinds]
     assert models.guess(History.of_events(events)) == "versioned-register"
 
@@ -160,7 +160,7 @@ def test_a_model_that_cannot_be_guessed_is_one_line_and_no_verdict(tmp_path: Pat
         path.write_text(text)
         ended = run(path)
         assert (ended.exit_code, ended.stdout) == (254, "")
-        assert "; name one with --model" in ended.stderr or "; the Python API takes models of your own" in ended.stderr
+        assert "; name one with --model" in ended.stderr or "; the Python API accepts custom models" in ended.stderr
         assert ended.stderr.count("\n") == 1
     (row, _) = json.loads(run(path, path, "--json").stdout)["files"]
     assert (row["model"], row["guessed"], row["verdict"]) == (None, False, "error")

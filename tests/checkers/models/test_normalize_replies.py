@@ -10,8 +10,8 @@ import pytest
 from splitbrain.checkers import HistoryError, Model, ModelError, Operation, Verdict, check, formats, models, unfinished
 from splitbrain.checkers.models.guess import guess
 from splitbrain.checkers.models.model import ILLEGAL
-from splitbrain.checkers.models.normalize_replies import translated
-from splitbrain.checkers.models.sets import _informative
+from splitbrain.checkers.models.normalize_replies import normalize_history
+from splitbrain.checkers.models.sets import _new_observations
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 
@@ -54,7 +54,7 @@ def test_an_update_that_answered_false_did_nothing(
     case: str, held: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if held == "in columns":
-        monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+        monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     calls, verdict = REFUSED[case]
     history = formats.read(written(tmp_path / "history.jsonl", calls))
     assert check(history, guess(history)).verdict is verdict
@@ -80,7 +80,7 @@ def test_a_model_of_the_users_own_gets_the_reply_itself() -> None:
 @pytest.mark.parametrize("held", ["as operations", "in columns"])
 def test_a_missing_key_may_read_as_null(held: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if held == "in columns":
-        monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+        monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     calls: list[Call] = [("get", None, None), ("put", "x", None), ("get", None, "x")]
     for more, verdict in ([], VALID), ([("get", None, None)], INVALID):
         history = formats.read(written(tmp_path / "history.jsonl", [*calls, *more]))
@@ -133,7 +133,7 @@ def test_a_cas_of_unknown_outcome_stays_unknown_whatever_its_event_holds(tmp_pat
 def test_a_put_that_answered_false_did_nothing_either(
     most: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", most)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", most)
     for got, verdict in ((None, VALID), ("x", INVALID)):
         history = formats.read(written(tmp_path / "history.jsonl", [("put", "x", False), ("get", None, got)]))
         assert check(history, "kv").verdict is verdict
@@ -142,10 +142,10 @@ def test_a_put_that_answered_false_did_nothing_either(
 def test_a_long_history_without_such_replies_stays_in_its_columns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     calls: list[Call] = [("write", 0, 0), ("write", None, None), ("read", None, None), ("cas", [None, 0], [None, 0])]
     history = formats.read(written(tmp_path / "history.jsonl", calls))
-    assert translated(history, models.cas_register()) is history
+    assert normalize_history(history, models.cas_register()) is history
 
 
 def test_tokens_of_0_and_1_may_be_numbers_of_rows(tmp_path: Path) -> None:
@@ -182,8 +182,10 @@ def test_what_many_reads_say_again_is_not_looked_at_again() -> None:
         for n in range(count)
     ]
     removal = Operation(f="remove", value=50, call_time=0, call_rank=600, return_rank=601)
-    assert len(list(_informative(reads, adds))) == count - 1
-    assert len(list(_informative(reads, [*adds, removal]))) == count - 1 + sum(read.return_rank > 601 for read in reads)
+    assert len(list(_new_observations(reads, adds))) == count - 1
+    assert len(list(_new_observations(reads, [*adds, removal]))) == count - 1 + sum(
+        read.return_rank > 601 for read in reads
+    )
 
 
 def test_a_run_counts_versions_from_0_whatever_they_look_like() -> None:

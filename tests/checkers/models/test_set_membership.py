@@ -56,7 +56,7 @@ def asked(answer):
 
 def test_the_model_is_guessed_and_a_lost_element_named():
     assert models.guess(asked(True)) == "set"
-    assert "1 was there all the while: a lost element" in check(asked(False), "set").reason
+    assert "1 was present the whole time: a lost element" in check(asked(False), "set").reason
 
 
 def test_an_answer_that_is_no_boolean_is_no_verdict():

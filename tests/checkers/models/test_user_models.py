@@ -95,7 +95,7 @@ def test_values_may_be_states_and_are_shown_as_they_were_recorded(engine: str) -
     history = in_turn(op("write", [1, {"a": [True]}]), op("read", None, [1, {"a": [False]}]))
     result = check(history, Model("plain", None, step), engine=engine)  # type: ignore[arg-type]
     assert result.verdict is Verdict.INVALID
-    assert 'only possible state when > returned: [1, {"a": [true]}]' in result.render()
+    assert 'possible state when the marked operation returned: [1, {"a": [true]}]' in result.render()
 
 
 def test_a_value_cannot_be_changed_by_a_step() -> None:

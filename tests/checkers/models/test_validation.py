@@ -22,7 +22,7 @@ from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
 from splitbrain.checkers.linearizability.counterexample.prefix import find_shortest_failing_prefix
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal
-from splitbrain.checkers.models.validation import BuiltInStep, guarded
+from splitbrain.checkers.models.validation import BuiltInStep, wrap_model
 
 ENGINES = ("auto", "search", "reference")
 
@@ -168,7 +168,7 @@ def test_the_architecture_keeps_the_guard_in_one_place() -> None:
     """No engine has a handler of its own for what a model raises."""
     folder = Path(check.__code__.co_filename).parents[1]
     handlers = [path.name for path in sorted(folder.rglob("*.py")) if "except Exception" in path.read_text()]
-    assert handlers == ["guard.py"]
+    assert handlers == ["validation.py"]
 
 
 def test_engines_that_contradict_each_other_end_in_no_crash() -> None:
@@ -181,4 +181,4 @@ def test_engines_that_contradict_each_other_end_in_no_crash() -> None:
 
 @pytest.mark.parametrize("name", models.MODELS)
 def test_built_in_models_are_not_checked_for_misuse(name: str) -> None:
-    assert isinstance(guarded(models.get(name)).step, BuiltInStep)
+    assert isinstance(wrap_model(models.get(name)).step, BuiltInStep)

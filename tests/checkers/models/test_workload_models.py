@@ -52,7 +52,7 @@ def test_with_a_final_read_only_that_one_has_to_be_current(name: str, final: Fin
     for seed in range(ROUNDS):
         random = Random(seed)
         history = service_history(random, name, random.randint(2, 8))
-        looks = [one for one in history if final.is_like(one)]
+        looks = [one for one in history if final.matches(one)]
         kept = [one for one in history if one not in looks[:-1]]
         added = {one.value for one in history if one.status != "fail"}
         found = [one.result or () for one in looks]
@@ -107,11 +107,11 @@ FAULTS: dict[str, tuple[str, list[Step], str]] = {
         [("read", None, {"x": 1, "y": 5}), ("read", None, {"x": 2, "y": 5})],
         "a total of 7, but process . found 6",
     ),
-    "debt": ("bank", [("read", None, [-1, 7])], "account 0 has -1, which is less than nothing"),
+    "debt": ("bank", [("read", None, [-1, 7])], "account 0 has -1, which is negative"),
     "identifier given twice": (
         "unique-ids",
         [("generate", None, 7), ("generate", None, 7)],
-        "generated 7, which process . had got before",
+        "generated 7, which process . had already received",
     ),
 }
 

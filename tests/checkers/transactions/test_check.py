@@ -161,7 +161,7 @@ def test_time_may_run_out_within_any_pass(monkeypatch):
         return readings
 
     between_passes = readings_until_decided()
-    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_UNREAD", 1)
+    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_PER_CLOCK_READ", 1)
     assert readings_until_decided() > between_passes + 20
 
 
@@ -197,7 +197,7 @@ def test_a_wrong_order_does_not_replay(level, lines):
         ([["r", "x", None]], None, "without a result"),
         ([["w", "x", 2]], None, "expected .*append"),
         ([["append", "x"]], None, "expected .*append"),
-        (7, None, "7 is no transaction"),
+        (7, None, "7 is not a transaction"),
     ],
 )
 def test_what_cannot_be_judged_is_refused_with_its_place(value, result, message):

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.checkers import Budget, Event, History, HistoryError, ModelError, formats
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar import columns
-from splitbrain.checkers.history.columnar.lazy_json import TextTable
+from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.transactions import table
 from splitbrain.checkers.transactions.check import check_isolation
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("numba")]
 @pytest.fixture
 def numba(monkeypatch):
     pytest.importorskip("numba")
-    monkeypatch.setattr(columns, "MOST_CACHED", 0)
+    monkeypatch.setattr(columns, "MAX_CACHED_OPERATIONS", 0)
 
 
 @cache
@@ -76,7 +76,7 @@ def answer(history, loops):
 def test_texts_mean_what_objects_mean(asked, answered, is_scanned, tmp_path):
     path = file_with(asked, answered, tmp_path)
     of_texts = formats.read(path)
-    assert isinstance(of_texts.operations.recording.table, TextTable)
+    assert isinstance(of_texts.operations.recording.table, LazyJsonTable)
     assert (table._scanned(of_texts, load_numba_backend()) is not None) == is_scanned
     of_objects = History.of_events(msgspec.json.Decoder(Event).decode_lines(path.read_bytes()), str(path))
     assert answer(of_texts, load_numba_backend()) == answer(of_objects, get_python_backend())

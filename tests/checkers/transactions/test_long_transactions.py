@@ -50,7 +50,7 @@ READS = {
 
 @pytest.mark.parametrize("rule", READS)
 def test_a_wrong_read_of_many_appends_is_explained(rule, monkeypatch):
-    parses, Element.comparisons = counted(monkeypatch, table, "steps_of"), 0
+    parses, Element.comparisons = counted(monkeypatch, table, "parse_transaction"), 0
     assert check(concurrent(APPENDS, [("r", "x", READS[rule])]), "list-append").anomaly.rule == rule
     assert len(parses) < 20
     assert Element.comparisons < 50 * SIZE
@@ -59,7 +59,7 @@ def test_a_wrong_read_of_many_appends_is_explained(rule, monkeypatch):
 def test_one_long_read_witnesses_every_edge_of_a_long_cycle(monkeypatch):
     first, *middle, last = ([step] for step in APPENDS)
     ring = [[*first, ("append", "y", 2)], *middle, [*last, ("append", "y", 1)]]
-    parses, Element.comparisons = counted(monkeypatch, table, "steps_of"), 0
+    parses, Element.comparisons = counted(monkeypatch, table, "parse_transaction"), 0
     anomaly = check(concurrent(*ring, [("r", "x", ELEMENTS), ("r", "y", [1, 2])]), "list-append").anomaly
     assert (anomaly.rule, len(anomaly.cycle)) == ("G0", SIZE)
     assert len(parses) < 4 * SIZE
@@ -83,7 +83,7 @@ def test_the_writes_of_long_transactions_are_ordered_in_few_steps(transactions):
 
 
 def test_the_projections_of_a_wide_transaction_do_not_each_parse_it(monkeypatch):
-    parses = counted(monkeypatch, sys.modules[multi_register_model.__module__], "_steps_of_transaction")
+    parses = counted(monkeypatch, sys.modules[multi_register_model.__module__], "_transaction_micro_ops")
     writes = [[("w", key, value) for key in range(200)] for value in (1, 2)]
     fractured = [("r", key, 1 + key % 2) for key in range(200)]
     assert check(concurrent(*writes, fractured), "multi-register").verdict == "invalid"

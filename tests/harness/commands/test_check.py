@@ -144,7 +144,7 @@ MISTAKES = {
     "a model that raises": (
         INVOKE % ("add", '"x"') + OK % ("add", '"x"'),
         ("--model", "counter"),
-        'bad:1: model counter stopped on [0: add "x" -> "x"]: a counter adds whole numbers, not \'x\'',
+        'bad:1: model counter stopped on [0: add "x" -> "x"]: a counter adds integers, not \'x\'',
     ),
     "a value of another shape": (
         INVOKE % ("read", "null") + OK % ("read", "7"),

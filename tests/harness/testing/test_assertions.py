@@ -41,7 +41,7 @@ def test_the_message_has_the_window_and_the_reason():
     assert lines[0].startswith(misfit)
     assert lines[1] == "shortest failing window: 2 of 3 operations"
     assert lines[3] == "  > 40 .. 50  2: read -> 1"
-    assert lines[4:] == ["    only possible state when > returned: 2"]
+    assert lines[4:] == ["    possible state when the marked operation returned: 2"]
 
 
 def test_what_is_not_decided_is_not_asserted(monkeypatch):

@@ -1,6 +1,6 @@
 """Allocate and resize the arrays of an interpreted frontier search."""
 
-from splitbrain.checkers.budget import between_passes
+from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.linearizability.search.kernels import per_key, transitions
 from splitbrain.checkers.linearizability.search.kernels.arrays import (
@@ -78,7 +78,7 @@ class Memory:
         for name, array in old.items():
             for begin in range(0, len(array), COPY_CHUNK_WORDS):
                 piece = array[begin : begin + COPY_CHUNK_WORDS]
-                between_passes(len(piece))
+                check_deadline(len(piece))
                 self.array(name)[begin : begin + len(piece)] = piece
 
     def _allocate(self, sizes: Sizes) -> None:

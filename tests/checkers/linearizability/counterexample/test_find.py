@@ -90,7 +90,7 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
 @pytest.mark.parametrize("name", ["register", "kv"])
 def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, monkeypatch) -> None:
     monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.select_backend", lambda *_: loops)
-    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_UNREAD", 4)
+    monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_PER_CLOCK_READ", 4)
     write, read = ("put", "get") if name == "kv" else ("write", "read")
     operations = [*(op(write, 2 * n, 2 * n + 3, "ab"[n > 5]) for n in range(20)), op(read, 50, 51, result="a")]
     model, named = models.get(name), []

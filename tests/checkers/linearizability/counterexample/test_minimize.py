@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import ILLEGAL, Event, History, Model, Operation, Verdict, Violation, check, formats
-from splitbrain.checkers.history.describe import did
+from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
 from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points
@@ -119,10 +119,10 @@ def test_the_states_named_are_those_possible_when_the_operation_returned() -> No
 def test_a_sentence_names_no_operation_that_is_not_in_the_window() -> None:
     named = 0
     for violation, *_ in violations():
-        window = [did(one) for one in violation.window]
+        window = [describe_operation(one) for one in violation.window]
         assert violation.blocked.call_rank in [one.call_rank for one in violation.window]
-        assert violation.sentence.startswith(did(violation.blocked))
-        why = violation.sentence.removeprefix(did(violation.blocked))
+        assert violation.sentence.startswith(describe_operation(violation.blocked))
+        why = violation.sentence.removeprefix(describe_operation(violation.blocked))
         assert why.startswith((" ", ",")), why
         for mention in re.findall(r"(?:after|although) (process \d+ (?!had ).*?)(?:, and nothing|$)", why):
             named += 1

@@ -137,7 +137,7 @@ def test_a_queue_with_a_step_of_the_user_is_judged_by_that_step():
 
 @pytest.mark.parametrize("spelled", [lambda n: n - 3, str, lambda n: [n, 0], float])
 def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MOST_CACHED", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     for seed in range(60):
         history, model = made(seed, 12)
         events = []

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, Texts, encode
+from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, StringTable, encode
 from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
@@ -167,7 +167,7 @@ def test_a_spent_budget_says_how_far_it_got_on_each_key() -> None:
 
 def test_each_operation_finds_its_text_in_the_blob() -> None:
     said = ["a", "é", "", "a", "\ud83d", "\ude00"]
-    texts = Texts.of([operation("put", text, n, n) for n, text in enumerate(said)], KV.reads, KV.is_relevant)
+    texts = StringTable.of([operation("put", text, n, n) for n, text in enumerate(said)], KV.reads, KV.is_relevant)
     assert texts is not None
     spans = [texts.rows[ROW * kind + BEGIN : ROW * kind + END + 1] for kind in texts.kind]
     assert [texts.blob[begin:end] for begin, end in spans] == [encode(text) for text in said]
