@@ -170,7 +170,9 @@ def measure(options: argparse.Namespace, directory: Path) -> list[Measurement]:
         accept_unknown_hosts=options.accept_unknown_hosts,
     )
     system = Raft()
-    environment = choose_environment.make(test, system, directory, lambda notice: print(notice, file=sys.stderr))
+    environment = choose_environment.create_environment(
+        test, system, directory, lambda notice: print(notice, file=sys.stderr)
+    )
     bench = Bench(environment, system, directory)
     try:
         return environment.run(lambda: bench.measure(options.seed, options.repeat))

@@ -1,12 +1,12 @@
-"""The signature of a failure, by which two runs are recognised as the same bug. Pure.
+"""Failure signatures, which identify two failing runs as the same bug. This module does no I/O.
 
-It has the check that failed, the rule that was violated and the shape of the counterexample. It leaves out what chance
-decides: keys, values, times, processes, log lines and paths. Two bugs that look alike to clients, such as two causes of
-stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted failures look
-new.
+A signature consists of the failed check, the violated rule and the shape of the counterexample. It omits everything
+that varies by chance: keys, values, times, processes, log lines and paths. Two bugs that look alike to clients, such as
+two causes of stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted
+failures look new.
 
-Earlier releases gave each failed check one signature, made by other rules. That is its legacy signature, by which their
-baselines and artefacts still recognise it.
+Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
+matched against this legacy signature.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from typing import Protocol
 
 import msgspec
 
-_VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
-_ENCLOSED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
+from splitbrain.harness.legacy_signatures import parse_rule_and_shape
+
+_QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 _MAX_MESSAGE_LENGTH = 2000
 _PREFIX_LENGTH = 50
 _MAX_WORDS = 20
@@ -36,14 +37,14 @@ class Signature(msgspec.Struct, frozen=True, order=True):
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What tells one violation from another, whatever else is known of it: its rule, and perhaps its shape."""
+    """The part of a violation that goes into its signature: the rule and, optionally, the shape."""
 
     rule: str
     shape: str = ""
 
 
 class Failure(Protocol):
-    """One violation in the results of any version. Old results only describe it in words: they have no `identity`."""
+    """A violation in the results of any version. Old results describe it only in text, and have no `identity`."""
 
     @property
     def identity(self) -> Identity | None: ...
@@ -63,12 +64,10 @@ class FailedCheck(Failure, Protocol):
 
 
 def signature_of(checker: str, failure: Failure) -> Signature:
-    """Return the signature of one violation; of a failed check, that of its first."""
+    """Return the signature of a violation, or of the first violation of a failed check."""
     identity = failure.identity
     if identity is None:
-        from splitbrain.harness.run.legacy_violations import printed_identity
-
-        identity = printed_identity(failure.reason, failure.detail)
+        return Signature(checker, *parse_rule_and_shape(failure.reason, failure.detail))
     return Signature(checker, identity.rule, identity.shape)
 
 
@@ -84,13 +83,13 @@ def legacy_signature(checker: str, check: FailedCheck) -> Signature:
 
 
 def plain_words(message: str, values: Collection[str] = ()) -> str:
-    """Return the ordinary words in the first line of a user's message, for a rule.
+    """Derive a rule from a user's message by keeping only the ordinary words of its first line.
 
-    Drops what is quoted or in brackets, these `values`, and each word with a digit or a symbol, such as a path.
+    Drops quoted and bracketed text, the given `values`, and every word with a digit or a symbol, such as a path.
     """
     text, count = _mask_values(message.strip(), values).partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
     while count:  # brackets nest
-        text, count = re.subn(_ENCLOSED, " ", text)
+        text, count = re.subn(_QUOTED_OR_BRACKETED, " ", text)
     words = (word.strip(",;:.!?") for word in text.split())
     return " ".join([word for word in words if re.sub("['_-]", "", word).isalpha()][:_MAX_WORDS])
 
@@ -102,13 +101,8 @@ def _mask_values(message: str, values: Collection[str]) -> str:
     """
     head = message[: _MAX_MESSAGE_LENGTH + _PREFIX_LENGTH]
     candidates = (value for value in map(str.strip, values) if value[:_PREFIX_LENGTH] in head and value in message)
-    present = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
-    if not present:
+    occurring = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
+    if not occurring:
         return message
     # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
-    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, present))})(?![^\W_])", "0", message)
-
-
-def without_details(words: str) -> str:
-    """Return a message without numbers, names of nodes and quotations, for a legacy signature."""
-    return re.sub(r"[\s,;:]+", " ", re.sub(_VARIABLE_PARTS, "", words)).strip()
+    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, occurring))})(?![^\W_])", "0", message)

@@ -30,7 +30,7 @@ from splitbrain.harness.environments.existing_hosts import EXISTING
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import MIXED_RATES, MOST_SECONDS, OPTIONS, Option, Options, either, number_or_word
-from splitbrain.harness.test import LAST_SEED, MOST_OPERATIONS
+from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
 
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""
@@ -78,7 +78,7 @@ def _threshold(value: str) -> str:
 def _kept(value: object) -> object:
     if isinstance(value, str) and re.fullmatch(r"[0-9]{1,18}", value):
         return int(value)
-    if value in ("all", "failures") or (isinstance(value, int) and 0 <= value <= LAST_SEED):
+    if value in ("all", "failures") or (isinstance(value, int) and 0 <= value <= MAX_SEED):
         return value
     raise ValueError(f"must be all, failures, or the number of runs to keep in full, not {short(repr(value))}")
 
@@ -104,8 +104,8 @@ def _no_duplicates(values: list[object]) -> list[object]:
 
 Positive = Annotated[float, Field(gt=0, lt=math.inf)]
 Duration = Annotated[float, Field(gt=0, le=MOST_SECONDS)]
-Number = Annotated[int, Field(gt=0, le=LAST_SEED)]
-Least = Annotated[int, Field(ge=0, le=LAST_SEED)]
+Number = Annotated[int, Field(gt=0, le=MAX_SEED)]
+Least = Annotated[int, Field(ge=0, le=MAX_SEED)]
 Share = Annotated[float, Field(ge=0, le=1)]
 Text = Annotated[
     str,
@@ -186,8 +186,8 @@ class Seeds(_Strict):
         match = re.fullmatch(r"([0-9]{1,40})\.\.([0-9]{1,40})", self.range or "")
         if match is None or int(match[1]) > int(match[2]):
             raise ValueError(f"range {short(self.range or '')}: must be FIRST..LAST, such as 1..100")
-        if int(match[2]) > LAST_SEED:
-            raise ValueError(f"range {self.range}: must be at most {LAST_SEED}")
+        if int(match[2]) > MAX_SEED:
+            raise ValueError(f"range {self.range}: must be at most {MAX_SEED}")
         return int(match[1]), int(match[2])
 
     @property
@@ -300,9 +300,9 @@ class Plan(_Strict):
     def _not_too_much(self) -> Plan:
         rates = [max(MIXED_RATES) if isinstance(rate, str) else rate for rate in self.axes.rate]
         fastest = max(rates) * self.time_limit_s
-        if fastest > MOST_OPERATIONS:
+        if fastest > MAX_OPERATIONS:
             each = f"{max(rates):g} operations per second for {self.time_limit_s:g} s"
-            raise ValueError(f"axes.rate: {each} are {fastest:.3g}, and a run can have at most {MOST_OPERATIONS:g}")
+            raise ValueError(f"axes.rate: {each} are {fastest:.3g}, and a run can have at most {MAX_OPERATIONS:g}")
         others = math.prod(len(values) for name, values in self.axes if name != "rate")
         total = others * self.seeds.number * sum(rates) * self.time_limit_s
         if total > MOST_PLANNED:

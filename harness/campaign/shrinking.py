@@ -22,7 +22,7 @@ from splitbrain.harness.catalogue.saved_run import read_json
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import own_code
+from splitbrain.harness.test import user_code_flags
 from splitbrain.harness.untrusted_files import inside
 
 _LEAST_S = 1.0
@@ -61,7 +61,7 @@ def _shrink(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: 
     _delete_shrunk(small)
     words = ["shrink", str(run), "--directory", str(small), "--budget", str(budget_s)]
     words += ["--signature", str(failure.signature)] if failure.signature else []
-    words += shlex.split(" ".join(own_code(cell.system, cell.workload or "")))
+    words += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
     last_line = _call(words, budget_s * _SLOWEST + 60, plan.limits.memory_mb)
     summary = read_json(small / SUMMARY, Summary)
     if summary is None or summary.after is None:
@@ -69,7 +69,7 @@ def _shrink(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: 
         is_error = last_line.startswith("splitbrain: ")
         say(f"not shrunk: {last_line if is_error else f'not found again in the simulator within {budget_s:.3g} s'}")
         return budget_s
-    say(f"shrunk: {summary.before.compared(summary.after)}: {small}")
+    say(f"shrunk: {summary.before.format_change(summary.after)}: {small}")
     return summary.cpu_s
 
 

@@ -180,7 +180,7 @@ def missing_file(record: RunRecord) -> str | None:
     if absent := next((name for name in (RESULTS, DEFINITION) if not (record.run / name).is_file()), None):
         return f"{absent} is missing"
     if row.keeps == "all" and row.verdict is Outcome.VALID and (results := read_results(record.run)) is not None:
-        return results.cut_short(record.run)
+        return results.find_truncated_file(record.run)
     return None
 
 
@@ -257,7 +257,11 @@ def _row_of_single_run(store: Path, run: Path) -> Row | None:
     alone = Assignment(campaign="", job="", cell=cell, seed=seed or 0, attempt=1, began=began, version=saved.version)
     if facts is not None:
         row = _row_of_facts(store, run, alone, facts, _modified(run / RESULTS) - began)
-        if row.verdict is Outcome.VALID and (run / HISTORY).exists() and (problem := facts.results.cut_short(run)):
+        if (
+            row.verdict is Outcome.VALID
+            and (run / HISTORY).exists()
+            and (problem := facts.results.find_truncated_file(run))
+        ):
             row = _unreadable(row, problem)
     else:
         row = _incomplete(store, run, alone)

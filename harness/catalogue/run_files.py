@@ -14,12 +14,12 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.legacy_names import is_first, renamed_cell, renamed_text
 from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.test import LAST_SEED
+from splitbrain.harness.test import MAX_SEED
 from splitbrain.harness.untrusted_files import WORD, Count, Moment
 from splitbrain.harness.version import VERSION
 
 NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]
-Seed = Annotated[int, msgspec.Meta(ge=-LAST_SEED, le=LAST_SEED)]
+Seed = Annotated[int, msgspec.Meta(ge=-MAX_SEED, le=MAX_SEED)]
 
 
 class Assignment(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,7 +1,8 @@
-"""The facts of a run, read from its directory, whichever version of splitbrain wrote it.
+"""Read a saved run from its directory, whichever version of splitbrain wrote it.
 
-The only place that reads `results.json` and `test.json` of any run. It is tolerant, since they outlive the code that
-wrote them, and trusts nothing, since a store may come from anywhere.
+This is the only module that reads `results.json` and `test.json` of arbitrary runs. It tolerates missing and unknown
+fields, since the files outlive the code that wrote them. It treats the files as untrusted, since a store may come from
+anywhere.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ T = TypeVar("T")
 RecordFile = Annotated[
     str, msgspec.Meta(pattern=r"\A(?:[A-Za-z0-9][A-Za-z0-9_.+-]{0,127}/)?(?:history|trace)\.jsonl\Z")
 ]
-"""A file that a run is judged by, relative to its directory."""
+"""The path of a history or trace, relative to the run directory."""
 
-MOST_HISTORY_BYTES = 1 << 30
-"""The largest history that is read for more than its check. A million operations have 200 MB."""
+MAX_HISTORY_BYTES = 1 << 30
+"""The largest history that is read for reports and statistics. A million operations take about 200 MB."""
 
 
 class _Isolation(msgspec.Struct, frozen=True):
@@ -53,8 +54,8 @@ class _Failure(msgspec.Struct, frozen=True):
 
     @property
     def identity(self) -> Identity | None:
-        """What signatures are made from; None if an old version made the results."""
-        return None if self.violation is None else converted(self.violation, Identity)
+        """The rule and shape of the violation; None in the results of old versions."""
+        return None if self.violation is None else convert_or_none(self.violation, Identity)
 
 
 class _Check(_Failure, frozen=True, kw_only=True):
@@ -66,7 +67,7 @@ class _Check(_Failure, frozen=True, kw_only=True):
 
 
 class SavedResults(msgspec.Struct, frozen=True):
-    """`results.json`, as far as it is the same in every version."""
+    """The fields of `results.json` that have the same meaning in every version."""
 
     verdict: Verdict
     reason: str
@@ -82,12 +83,14 @@ class SavedResults(msgspec.Struct, frozen=True):
     origin: Origin | None = None
     began_ns: Integer | None = None
     spellings: Spellings = Spellings()
+    is_out_of_memory: bool | None = None
+    """None in results that were written before this field existed."""
 
     @property
     def contradiction(self) -> str | None:
-        """How the run's verdict differs from that of its checks; None if it does not."""
-        found = merge(check.verdict for check in self.checks.values()) if self.checks else self.verdict
-        return None if found is self.verdict else f"it is {self.verdict}, but its checks are {found}"
+        """A description of how the run's verdict contradicts its checks, or None if they agree."""
+        merged = merge(check.verdict for check in self.checks.values()) if self.checks else self.verdict
+        return None if merged is self.verdict else f"it is {self.verdict}, but its checks are {merged}"
 
     @property
     def outcome(self) -> Outcome:
@@ -99,9 +102,22 @@ class SavedResults(msgspec.Struct, frozen=True):
 
     @property
     def ending(self) -> tuple[Outcome, str]:
-        """The outcome, and how the run ended: if its check ran out of memory, its results say so."""
-        short = self.verdict is Verdict.UNKNOWN and self.reason.startswith(OUT_OF_MEMORY)
-        return (Outcome.CRASH, OUT_OF_MEMORY) if short else (self.outcome, "ended")
+        """The outcome, and how the run ended. A run whose checker ran out of memory counts as a crash."""
+        is_out_of_memory = self.is_out_of_memory
+        if is_out_of_memory is None:  # older results record this only in the reason
+            is_out_of_memory = self.reason.startswith(OUT_OF_MEMORY)
+        if is_out_of_memory and self.verdict is Verdict.UNKNOWN:
+            return Outcome.CRASH, OUT_OF_MEMORY
+        return self.outcome, "ended"
+
+    @property
+    def further_failures(self) -> list[_Failure]:
+        """All failures after the first, check by check. The detail of `invariants` already lists all of its own."""
+        return [
+            failure
+            for name, check in self._failed_checks
+            for failure in (check, *(() if name == "invariants" else check.others))
+        ][1:]
 
     @property
     def signatures(self) -> tuple[Signature, ...]:
@@ -120,7 +136,7 @@ class SavedResults(msgspec.Struct, frozen=True):
             check.verdict is not Verdict.UNKNOWN and check.is_complete for check in self.checks.values()
         )
 
-    def focused_on(self, signature: Signature | None) -> SavedResults:
+    def with_failure_first(self, signature: Signature | None) -> SavedResults:
         """Return the results with the violation of that signature as the first of its check, if there is one."""
         for name, check in self._failed_checks:
             for index, other in enumerate(check.others):
@@ -137,18 +153,18 @@ class SavedResults(msgspec.Struct, frozen=True):
 
     @property
     def fault_rows(self) -> list[FaultRow]:
-        """The faults, without those in the format of another version."""
-        listed = self.faults if isinstance(self.faults, list) else []
-        rows = (converted(row, FaultRow) for row in listed)
+        """The faults, except those that another version stored in a different format."""
+        stored = self.faults if isinstance(self.faults, list) else []
+        rows = (convert_or_none(row, FaultRow) for row in stored)
         return [row for row in rows if row is not None]
 
-    def cut_short(self, run: Path) -> str | None:
-        """Return which file of the run is missing or shorter than these results say; None if all are whole."""
+    def find_truncated_file(self, run: Path) -> str | None:
+        """Describe the first file that is missing or not as long as the results say; None if all are complete."""
         for name, count in self.lines.items():
-            if problem := _too_few(run / name, name, count, "lines", b"\n"):
+            if problem := _check_count(run / name, name, count, "lines", b"\n"):
                 return problem
         total = self.operations.get("total", 0)
-        return _too_few(run / HISTORY, HISTORY, total, "operations", b'"type":"invoke"') if total else None
+        return _check_count(run / HISTORY, HISTORY, total, "operations", b'"type":"invoke"') if total else None
 
     def proven_faults(self) -> dict[str, int]:
         """Return the number of proven faults of each kind."""
@@ -159,7 +175,7 @@ class SavedResults(msgspec.Struct, frozen=True):
 
 
 class SavedTest(msgspec.Struct, frozen=True):
-    """`test.json`, as far as it is the same in every version."""
+    """The fields of `test.json` that have the same meaning in every version."""
 
     environment: str = "unknown"
     system: str = ""
@@ -185,9 +201,9 @@ class SavedTest(msgspec.Struct, frozen=True):
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known of a run that came to its end.
+    """The results and statistics of a finished run.
 
-    `minority_leader_cuts` counts the leaders that a partition left with a minority, and so on.
+    `minority_leader_cuts` and `majority_leader_cuts` count the leaders that a partition left on that side.
     """
 
     results: SavedResults
@@ -204,10 +220,10 @@ def read_facts(directory: Path) -> Facts | None:
     events = read_events(directory / HISTORY)
     if events is None:
         return Facts(results=results, statistics=None)
-    sides = Counter(_sides(events, read_test(directory).node_count))
+    sides = Counter(_leader_sides(events, read_test(directory).node_count))
     return Facts(
         results=results,
-        statistics=_statistics(events, _windows(results)),
+        statistics=_compute_statistics(events, _fault_periods(results)),
         minority_leader_cuts=sides["minority"],
         majority_leader_cuts=sides["majority"],
     )
@@ -225,31 +241,31 @@ def load_results(directory: Path) -> SavedResults:
     """Return `results.json`. Raises `BadRecord`."""
     results = untrusted_files.load(directory / RESULTS, SavedResults)
     command = renamed_text(results.command)
-    if command == results.command or _saved_test(directory).system:
+    if command == results.command or _read_test_as_saved(directory).system:
         return results
     return msgspec.structs.replace(results, command=command)
 
 
 def read_test(directory: Path) -> SavedTest:
     """Return `test.json`; an empty one if it is absent or invalid."""
-    test = _saved_test(directory)
+    test = _read_test_as_saved(directory)
     return msgspec.structs.replace(test, workload=TODAY) if test.workload == OLD and not test.system else test
 
 
-def _saved_test(directory: Path) -> SavedTest:
+def _read_test_as_saved(directory: Path) -> SavedTest:
     return read_json(directory / DEFINITION, SavedTest) or SavedTest()
 
 
 def read_json(path: Path, kind: type[T]) -> T | None:
-    """Return the value in a JSON file; None if it is absent or holds no value of that kind."""
+    """Decode a JSON file as the given type. Return None if the file is missing or invalid."""
     try:
         return untrusted_files.load(path, kind)
     except BadRecord:
         return None
 
 
-def converted(value: object, kind: type[T]) -> T | None:
-    """Return the JSON value as one of that kind; None if it is not one."""
+def convert_or_none(value: object, kind: type[T]) -> T | None:
+    """Convert a JSON value to the given type. Return None if it does not match."""
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError:
@@ -260,7 +276,7 @@ def read_events(path: Path) -> list[Event] | None:
     """Return the events of a history, as far as it is readable; None if there is none, or if it is too large."""
     try:
         untrusted_files.require_file(path)
-        if path.stat().st_size > MOST_HISTORY_BYTES:
+        if path.stat().st_size > MAX_HISTORY_BYTES:
             return None
         with open_binary(path) as lines:
             return [event for _, event in formats.jsonl.events(lines, str(path), "drop")]
@@ -268,29 +284,29 @@ def read_events(path: Path) -> list[Event] | None:
         return None
 
 
-def _too_few(path: Path, name: str, count: int, unit: str, mark: bytes) -> str | None:
-    """Return what is wrong with a file that should have so many marks."""
+def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) -> str | None:
+    """Return an error message unless the file contains `marker` exactly `count` times."""
     try:
         untrusted_files.require_file(path)
     except BadRecord as error:
         return f"{name}: {error.reason}"
-    found = count_in(path, mark)
-    return None if found == count else f"{name} has {found} of {count} {unit}"
+    actual = count_in(path, marker)
+    return None if actual == count else f"{name} has {actual} of {count} {unit}"
 
 
-def _statistics(events: Sequence[Event], windows: Sequence[FaultPeriod]) -> Statistics | None:
+def _compute_statistics(events: Sequence[Event], periods: Sequence[FaultPeriod]) -> Statistics | None:
     try:
-        return statistics(events, windows)
-    except OverflowError:  # times beyond all clocks
+        return statistics(events, periods)
+    except OverflowError:  # the history has absurdly large timestamps
         return None
 
 
-def _windows(results: SavedResults) -> list[FaultPeriod]:
+def _fault_periods(results: SavedResults) -> list[FaultPeriod]:
     """Return the times of the faults in nanoseconds."""
     return [(int(row.begin * 1e9), None if row.end is None else int(row.end * 1e9)) for row in results.fault_rows]
 
 
-def _sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
+def _leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
     """Yield the side of each leader in each proven partition: `minority` or `majority`."""
     for fault in recorded_faults(events):
         links = _cut_links(fault) if fault.begun.evidence and nodes else None
@@ -298,7 +314,7 @@ def _sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
 
 
 def _cut_links(fault: RecordedFault) -> Collection[Pair]:
-    """Return the links that a recorded fault cut; none if it is unknown here."""
+    """Return the links that a recorded fault cut, or nothing if this version does not know the fault."""
     kind = FAULTS.get(fault.name)
     if kind is None or fault.begun.resolved is None:
         return ()
@@ -309,9 +325,6 @@ def _cut_links(fault: RecordedFault) -> Collection[Pair]:
 
 
 def side_of(node: Node, links: Collection[Pair], nodes: int) -> str:
-    """Return `majority` if the node, when these links are cut, still talks with most of `nodes` in both directions.
-
-    It counts itself. Otherwise return `minority`.
-    """
+    """Return `majority` if the node can still exchange packets with a majority, itself included, else `minority`."""
     cut_off = {other for link in links if node in link for other in link} - {node}
     return "majority" if 2 * (nodes - len(cut_off)) > nodes else "minority"

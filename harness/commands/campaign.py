@@ -202,10 +202,10 @@ def _resumed(
 
 def _require_named_code(definition: Definition, named: Plan) -> None:
     """Raise `UsageError` if the recorded campaign would run code that the user has not named himself."""
-    from splitbrain.harness.test import own_code
+    from splitbrain.harness.test import user_code_flags
 
     asked = {name for axis in (named.axes.system, named.axes.workload) for name in axis}
-    flags = {word for cell in definition.cells for word in own_code(cell.system, cell.workload or "")}
+    flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
     if any(shlex.split(flag)[1] not in asked for flag in flags):
         missing = " ".join(definition.own_code() or sorted(flags))
         raise UsageError(f"--resume: the campaign runs code of its own: if you trust that, add {missing}")

@@ -285,7 +285,7 @@ def _check_path(request: FileCheck) -> Checked:
         from splitbrain.harness.catalogue.saved_run import read_results
 
         recorded = read_results(request.path)
-        if recorded is not None and (problem := recorded.cut_short(request.path)) is not None:
+        if recorded is not None and (problem := recorded.find_truncated_file(request.path)) is not None:
             return _unchecked(request, Verdict.UNKNOWN, problem, start)
     return checked
 

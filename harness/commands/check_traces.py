@@ -12,7 +12,7 @@ from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.commands.console.terminal import Terminal, printable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.judge import invariants
+from splitbrain.harness.run.judge import check_raft_invariants
 from splitbrain.harness.store import DEFINITION
 
 
@@ -35,8 +35,12 @@ def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
 
 def _check(run: Path) -> Check:
     """Return whether the invariants hold, which the rest of a longer trace cannot show."""
-    found, recorded = invariants(run, _nodes(run)), read_results(run)
-    if found.verdict is Verdict.VALID and recorded is not None and (problem := recorded.cut_short(run)) is not None:
+    found, recorded = check_raft_invariants(run, _nodes(run)), read_results(run)
+    if (
+        found.verdict is Verdict.VALID
+        and recorded is not None
+        and (problem := recorded.find_truncated_file(run)) is not None
+    ):
         return Check(Verdict.UNKNOWN, f"Raft's invariants are not known to hold: {problem}")
     return found
 

@@ -11,13 +11,13 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_results
+from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.choose_environment import choose
 from splitbrain.harness.store import create
 from splitbrain.harness.test import define
 
-BUG = "Q1"
+MUTANT = "Q1"
 
 
 def demo_command(
@@ -31,23 +31,23 @@ def demo_command(
     Exits with 0 only if the first is valid and the second invalid.
     """
     terminal = Terminal()
-    environment, why = choose(env)
-    terminal.say(f"environment {environment}: {why}")
+    environment, reason = choose(env)
+    terminal.say(f"environment {environment}: {reason}")
     if environment == "docker":
         terminal.say("the first run builds an image for the nodes, which takes one to two minutes")
-    heal_before(terminal)
+    clean_up_dead_runs(terminal)
     enter_namespace(environment)
-    found = []
+    verdicts = []
     for mutant, title in (
         (None, "a correct Raft"),
-        (BUG, "the same with a bug: the leader answers reads without asking a quorum"),
+        (MUTANT, "the same with a bug: the leader answers reads without asking a quorum"),
     ):
         terminal.lines([f"== {title}"])
         test = define(Options(env=environment, time_limit=time_limit, mutant=mutant), seed)
         directory = create(store, test.name, say=terminal.say)
         results = execute(test, directory, terminal)
         print_results(test, results, directory, terminal)
-        found.append(results.verdict)
-    as_expected = found == [Verdict.VALID, Verdict.INVALID]
-    terminal.lines(["", f"expected valid, then invalid; found {found[0]}, then {found[1]}"])
+        verdicts.append(results.verdict)
+    as_expected = verdicts == [Verdict.VALID, Verdict.INVALID]
+    terminal.lines(["", f"expected valid, then invalid; found {verdicts[0]}, then {verdicts[1]}"])
     raise Exit(exit_codes.VALID if as_expected else exit_codes.INVALID)

@@ -76,7 +76,7 @@ def doctor_command(
     Always exits with 0, because the simulator needs nothing.
     """
     findings = [_find(check) for check in CHECKS]
-    reasons = {name: choose_environment.unavailable(environment) for name, environment in ENVIRONMENTS.items()}
+    reasons = {name: choose_environment.why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
     if as_json:
         Terminal(as_json).document({"environments": reasons, "checks": findings})
         return

@@ -20,7 +20,7 @@ from splitbrain.harness.report.exported_history import choose_history
 from splitbrain.harness.report.regression_test import recorded, recorded_transactions, simulated
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.test import validated, with_code
+from splitbrain.harness.test import validate_test, with_code
 from splitbrain.harness.untrusted_files import require_file
 
 
@@ -36,7 +36,7 @@ def export_command(
     For a simulated run, the test repeats it from its seed. For a run on real nodes, it checks the failing window.
     """
     artefact = read_artefact(path)
-    definition = with_code(validated(artefact.definition), artefact.definition.system, workload)
+    definition = with_code(validate_test(artefact.definition), artefact.definition.system, workload)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     if artefact.definition.environment == SimEnvironment.name:
         text = simulated(artefact)

@@ -17,10 +17,10 @@ from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_results
+from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.artefact import Artefact, OtherVersion, failure_of, read_artefact
+from splitbrain.harness.run.artefact import Artefact, OtherVersion, first_signature, read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay import (
     BAD,
@@ -28,19 +28,26 @@ from splitbrain.harness.run.replay import (
     GOOD,
     Difference,
     bisect_code,
-    definition_of,
+    build_replay_test,
     find_recurrence,
     first_difference,
     have_same_history,
-    repeats,
-    tally,
+    is_exact_replay,
+    tally_replays,
 )
 from splitbrain.harness.store import RunDirectory, create
-from splitbrain.harness.test import USERS_OWN, Test, validated, with_code, with_hosts, with_users_own
+from splitbrain.harness.test import (
+    SENSITIVE_SETTINGS,
+    Test,
+    validate_test,
+    with_code,
+    with_hosts,
+    with_sensitive_settings,
+)
 from splitbrain.harness.version import VERSION
 
 
-@expanded({name: one_value_each()[name] for name in USERS_OWN})
+@expanded({name: one_value_each()[name] for name in SENSITIVE_SETTINGS})
 def replay_command(
     settings: dict[str, Any],
     *,
@@ -81,7 +88,7 @@ def replay_command(
         terminal.say(str(error))
         raise Exit(CANNOT_TELL) from error
     definition = with_hosts(with_code(artefact.definition, system, workload), env, hosts)
-    definition = with_users_own(definition, env, settings)
+    definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     recorded = path if path.is_dir() else path.parent
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
@@ -108,7 +115,7 @@ class Replay:
     def prepare(self) -> None:
         """Prepare for runs in the environment. For `local`, another process makes them and decides the exit code."""
         self.environment, _ = choose_environment.choose(self.environment)
-        heal_before(self.terminal)
+        clean_up_dead_runs(self.terminal)
         enter_namespace(self.environment)
 
     def run(self, times: int) -> None:
@@ -120,11 +127,13 @@ class Replay:
             results = execute(test, directory, self.terminal)
             self.runs.append((directory, results))
             if times > 1:
-                failure = failure_of(results)
+                failure = first_signature(results)
                 self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failure or results.reason}")
 
     def _test(self, number: int) -> Test:
-        return validated(definition_of(self.artefact, self.environment, number, self.aim_anew), runs_own_code=True)
+        return validate_test(
+            build_replay_test(self.artefact, self.environment, number, self.aim_anew), runs_own_code=True
+        )
 
     def _say_versions(self) -> None:
         if self.artefact.version != VERSION:
@@ -138,7 +147,7 @@ class Replay:
     @property
     def is_repeated(self) -> bool | None:
         """Whether the first replay equals the recorded run; None if it need not, or if that is unknown."""
-        if not repeats(self.artefact, self.environment) or self.artefact.digest is None:
+        if not is_exact_replay(self.artefact, self.environment) or self.artefact.digest is None:
             return None
         if self.outcomes[0].digest == self.artefact.digest:
             return True
@@ -155,7 +164,7 @@ class Replay:
         """
         if self.is_repeated is not False:
             return False
-        recorded, found = self.artefact.failure, failure_of(self.outcomes[0])
+        recorded, found = self.artefact.failure, first_signature(self.outcomes[0])
         came_back = recorded is not None and found is not None and recorded.checker == found.checker
         return self.artefact.version == VERSION or not came_back
 
@@ -201,9 +210,9 @@ class Replay:
         if self.is_elsewhere:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
             return f"not the recorded run ({versions}); this one is {self.outcomes[0].verdict}"
-        if len(self.runs) > 1 or not repeats(self.artefact, self.environment):
-            return str(tally(self.artefact.failure, self.outcomes))
-        failure = failure_of(self.outcomes[0])
+        if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
+            return str(tally_replays(self.artefact.failure, self.outcomes))
+        failure = first_signature(self.outcomes[0])
         if failure is None:
             return "the failure did not reproduce" if self.artefact.failure else "no failure, as recorded"
         same = find_recurrence(self.artefact.failure, self.outcomes[0])
@@ -220,13 +229,13 @@ class Replay:
                 "equal": None if self.is_repeated is None else self.outcomes[0].digest == self.artefact.digest,
             },
             "difference": self.difference,
-            "tally": tally(self.artefact.failure, self.outcomes),
+            "tally": tally_replays(self.artefact.failure, self.outcomes),
             "runs": [
                 {
                     "run": str(directory.path),
                     "seed": results.seed,
                     "verdict": results.verdict,
-                    "failure": failure_of(results),
+                    "failure": first_signature(results),
                     "reason": results.reason,
                 }
                 for directory, results in self.runs
@@ -250,5 +259,5 @@ def _bisected(replay: Replay, times: int) -> int:
         replay.terminal.crash(error)
         return CANNOT_TELL
     code = bisect_code(replay.artefact.failure, replay.outcomes)
-    replay.terminal.lines([f"{code}: {tally(replay.artefact.failure, replay.outcomes)}"])
+    replay.terminal.lines([f"{code}: {tally_replays(replay.artefact.failure, replay.outcomes)}"])
     return code

@@ -11,7 +11,13 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import enter_namespace, execute, heal_before, print_failure, print_results
+from splitbrain.harness.commands.run_common import (
+    clean_up_dead_runs,
+    enter_namespace,
+    execute,
+    print_failure,
+    print_results,
+)
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
@@ -41,7 +47,7 @@ def run_command(
     terminal = Terminal(json)
     if options["env"] != environment:
         terminal.say(f"environment {environment}: {why}")
-    heal_before(terminal)
+    clean_up_dead_runs(terminal)
     enter_namespace(environment)
     run_directory = create(store, test.name, say=terminal.say) if directory is None else take(store, directory)
     try:

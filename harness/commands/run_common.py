@@ -1,4 +1,4 @@
-"""What the commands `run`, `demo` and `replay` share: preparing for a run, running it, and printing the results."""
+"""Code shared by `run`, `demo` and `replay`: prepare a run, execute it, and print its results."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere
 from splitbrain.harness.heal import heal
-from splitbrain.harness.report.run_text import render, sentence
+from splitbrain.harness.report.run_text import render, render_screen, verdict_line
 from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import INTERRUPTED, RunDirectory
@@ -25,27 +25,27 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import state_directory
 
 
-def heal_before(terminal: Terminal) -> None:
-    """Clean up after killed harnesses, unless the outer half of this command has done so."""
+def clean_up_dead_runs(terminal: Terminal) -> None:
+    """Clean up after harnesses that were killed. Inside a namespace, the parent process has already done so."""
     if not namespace.inside():
         heal(terminal.say)
 
 
 def enter_namespace(environment: str) -> None:
-    """Re-run this command line in a private namespace and exit, if the environment needs one and this is not it."""
+    """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
     if environment == "local" and not namespace.inside():
-        again = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
+        command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
         # In the namespace this user is root, whose home may differ.
         os.environ["SPLITBRAIN_STATE"] = str(state_directory())
-        code = namespace.reexecute(again)
-        if code in _KILLED:  # by a signal that was passed on before the process could handle it
+        code = namespace.reexecute(command)
+        if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
             raise Abort
         if code == exit_codes.INTERRUPTED:
             raise InterruptedElsewhere
         raise Exit(code)
 
 
-_KILLED = (128 + signal.SIGTERM, 128 + signal.SIGHUP)
+_KILLED_EXIT_CODES = (128 + signal.SIGTERM, 128 + signal.SIGHUP)
 
 
 def execute(test: Test, directory: RunDirectory, terminal: Terminal) -> Results:
@@ -63,13 +63,13 @@ def execute(test: Test, directory: RunDirectory, terminal: Terminal) -> Results:
 
 
 def print_failure(failure: EnvironmentFailure, directory: RunDirectory, terminal: Terminal) -> None:
-    """With `--json`, print the object of a run without results: there are none, or they could not be saved."""
+    """With `--json`, print an unknown verdict for a run that has no results or could not save them."""
     if terminal.json:
         terminal.document({"run": str(directory.path), "verdict": Verdict.UNKNOWN, "reason": str(failure)})
 
 
 def write_reports(test: Test, results: Results, directory: RunDirectory, terminal: Terminal) -> str:
-    """Save the results as text, with a page if the run is not valid, and return the text."""
+    """Write `report.txt`, and the report page unless the run is valid. Return the text of the report."""
     if results.verdict != Verdict.VALID:
         write_page(directory, terminal)
     text = render(test, results, directory.path)
@@ -86,13 +86,15 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
     if terminal.json:
         terminal.document({"run": str(directory.path), **msgspec.to_builtins(results)})
     else:
+        if results.verdict == Verdict.INVALID:
+            text = render_screen(test, results, directory.path)
         *body, _ = text.split("\n")
         terminal.lines(body)
-        terminal.verdict(results.verdict, sentence(results))
+        terminal.verdict(results.verdict, verdict_line(results))
 
 
 def write_page(directory: RunDirectory, terminal: Terminal) -> None:
-    """Write the page of a run. The results are safe already, so whatever fails here is only reported."""
+    """Write the report page of a run. The results are already saved, so an error here is only reported."""
     from splitbrain.harness.report.page.collect import report
 
     try:

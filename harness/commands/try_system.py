@@ -16,14 +16,14 @@ from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import expanded, one_value_each
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import enter_namespace, heal_before
+from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.compose import ignore_proxies
-from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_trial
+from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import define
@@ -58,7 +58,7 @@ def try_command(
     test = define(given, seed=1)
     choose_environment.require_possible(test)
     terminal = Terminal(json)
-    heal_before(terminal)
+    clean_up_dead_runs(terminal)
     enter_namespace(environment)
     ignore_proxies()
     kind = SYSTEMS.find(system)
@@ -67,14 +67,18 @@ def try_command(
 
     def tell(finding: Finding) -> None:
         if not json:
-            mark = f"{finding.outcome}: " if finding.outcome is not Outcome.RIGHT else ""
+            mark = f"{finding.outcome.label}: "
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
         adapter = kind(tuning=kind.parse_tuning(test.tuning))
-        found = run_trial(
-            test, choose_environment.make(test, adapter, directory.path, terminal.say), adapter, directory, tell
+        found = run_smoke_test(
+            test,
+            choose_environment.create_environment(test, adapter, directory.path, terminal.say),
+            adapter,
+            directory,
+            tell,
         )
     code = _code(found)
     if json:
@@ -93,7 +97,7 @@ def _environment(name: str, has_image: bool) -> str:
     if name != AUTO:
         return choose_environment.choose(name)[0]
     candidates = ("docker", "local") if has_image else ("local", "docker")
-    reasons = {one: choose_environment.unavailable(ENVIRONMENTS[one]) for one in candidates}
+    reasons = {one: choose_environment.why_unavailable(ENVIRONMENTS[one]) for one in candidates}
     for one, reason in reasons.items():
         if reason is None:
             return one
@@ -109,7 +113,7 @@ def _code(found: Sequence[Finding]) -> int:
 
 def _conclusion(found: Sequence[Finding], run: str) -> str:
     """Return the last line: what to do now."""
-    for outcome, what in ((Outcome.CHANGE, "to change"), (Outcome.UNTRIED, "not tried")):
+    for outcome, what in ((Outcome.CHANGE, "failed steps"), (Outcome.UNTRIED, "skipped steps")):
         if steps := [finding.step for finding in found if finding.outcome is outcome]:
             return f"{what}: {', '.join(steps)}"
-    return f"all right; to break it: {run}"
+    return f"all steps passed; to test with faults: {run}"

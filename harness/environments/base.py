@@ -108,6 +108,9 @@ class Origin(msgspec.Struct, frozen=True):
 class Runtime(ABC):
     """Time and tasks: asyncio on real time, or the simulator's event loop."""
 
+    is_simulated: ClassVar[bool] = False
+    """Whether time is virtual and nodes are objects in this process, so that the seed determines the whole run."""
+
     @property
     def origin(self) -> Origin | None:
         """The clocks at time 0; None on virtual time, on which traces have the same times as histories."""

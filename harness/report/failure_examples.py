@@ -35,7 +35,7 @@ def _explanation(run: Path, signature: Signature | None) -> list[str]:
 def _details(run: Path, signature: Signature | None) -> list[str]:
     """Return the operations that contradict each other, and why."""
     results = read_results(run)
-    broken = results.focused_on(signature).checks.values() if results else ()
+    broken = results.with_failure_first(signature).checks.values() if results else ()
     check = next((check for check in broken if check.verdict is Verdict.INVALID and check.detail), None)
     return [] if check is None else [*check.detail.splitlines()[:_MOST_LINES], check.reason]
 

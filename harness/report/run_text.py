@@ -1,24 +1,24 @@
-"""The results of a run as text for a terminal. Commands add the colours."""
+"""Format the results of a run as plain text: in full for `report.txt`, and as one screen for the terminal."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
-from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.report.operation_errors import error_lines
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
-from splitbrain.harness.test import Test, own_code, replay_command
+from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.test import Test, replay_command, user_code_flags
 
 
 class CheckLine(Protocol):
-    """A check of any version, as far as it has a line."""
+    """The fields of a check that are printed. Results of every version have them."""
 
     @property
     def verdict(self) -> Verdict: ...
@@ -32,47 +32,118 @@ _MEANING = {
     Verdict.UNKNOWN: "nothing is proven",
 }
 
+SCREEN_LINES = 40
+"""The length to which `render_screen` shortens a failing run."""
+
+_MIN_TIMELINE_LINES = 6
+_MIN_DETAIL_LINES = 8
+_DETAIL_HEAD_LINES = 2
+_MAX_FURTHER_FAILURES = 3
+_TIMELINE_TITLE = "timeline, * marks the evidence"
+
 
 def render(test: Test, results: Results, run: Path) -> str:
-    """Return the details, the numbers, and last the verdict in one sentence."""
-    lines = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
-    if results.verdict == Verdict.INVALID:
-        lines = [*timeline_lines(run), *lines]
-    lines += [*_numbers(results), f"run directory  {run}", f"to run again   {results.command}"]
-    if results.verdict == Verdict.INVALID:
-        lines.append(f"to replay      {replay_command(str(run), test)}")
-        if test.system == OPTIONS["system"].default and test.operations is None:
-            words = ["splitbrain shrink", escape.shell(str(run)), *own_code(test.system, test.workload)]
-            lines.append(f"to shrink      {' '.join(words)}")
-    lines += error_lines(run / HISTORY)
-    if results.verdict != Verdict.VALID:
-        lines.append(f"report page    {run / PAGE}")
-    lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
-    return "\n".join([*map(escape.terminal, lines), sentence(results)])
+    """Return the full report: the timeline, the details of all checks, the summary, and last the verdict."""
+    timeline = timeline_lines(run) if results.verdict == Verdict.INVALID else []
+    details = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
+    # The detail of the invariants already lists all that are violated.
+    further = [other.reason for name, check in results.checks.items() if name != "invariants" for other in check.others]
+    return _join_lines([*timeline, *details, *_summary_lines(test, results, run, further)], results)
+
+
+def render_screen(test: Test, results: Results, run: Path) -> str:
+    """Return the report of an invalid run, shortened to about `SCREEN_LINES` and without raw trace records.
+
+    The report page has the complete timeline and the evidence of every violation.
+    """
+    further = [other.reason for check in results.checks.values() for other in check.others]
+    if len(further) > _MAX_FURTHER_FAILURES:
+        shown = _MAX_FURTHER_FAILURES - 1
+        further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
+    summary = _summary_lines(test, results, run, further)
+    details = [
+        line
+        for name, check in results.checks.items()
+        if check.detail and name != "invariants"
+        for line in check.detail.split("\n")
+    ]
+    free_lines = SCREEN_LINES - len(summary) - 1
+    details = _omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
+    timeline = _short_timeline_lines(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
+    return _join_lines([*timeline, *details, *summary], results)
 
 
 def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
-    """Return the timeline of a run under a title; nothing unless it failed."""
-    from splitbrain.harness.run.timeline import timeline  # valid runs need not wait for the import
+    """Return the timeline of a failed run under a title, or nothing if the run did not fail."""
+    from splitbrain.harness.run.timeline import timeline  # imported late, since valid runs do not need it
 
-    moments = timeline(run, signature)
-    return ["timeline, * marks the evidence", *map(str, moments)] if moments else []
+    entries = timeline(run, signature)
+    return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
 
 
-def sentence(results: Results) -> str:
+def _short_timeline_lines(run: Path, max_lines: int) -> list[str]:
+    """Return the timeline in at most `max_lines`, title included.
+
+    Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
+    """
+    from splitbrain.harness.run.timeline import timeline
+
+    entries = timeline(run)
+    if len(entries) < max_lines:
+        return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
+    shown = [entry for entry in entries if entry.kind not in ("operation", "omitted")][1 - max_lines :]
+    return [f"{_TIMELINE_TITLE} (shortened; see the report page)", *map(str, shown)]
+
+
+def _omit_middle(lines: list[str], max_lines: int) -> list[str]:
+    """Shorten the lines to `max_lines`. Most of those kept are from the end, where a counterexample fails."""
+    if len(lines) <= max_lines:
+        return lines
+    tail = max_lines - _DETAIL_HEAD_LINES - 1
+    notice = f"    ... {len(lines) - max_lines + 1} more lines; see the report page"
+    return [*lines[:_DETAIL_HEAD_LINES], notice, *lines[-tail:]]
+
+
+def _join_lines(lines: Sequence[str], results: Results) -> str:
+    """Escape the lines for a terminal, and join them with the verdict as the last line."""
+    return "\n".join([*map(escape.terminal, lines), verdict_line(results)])
+
+
+def _summary_lines(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
+    """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are."""
+    lines = [
+        *_count_lines(results),
+        *check_lines(results.checks, results.reason),
+        *(f"also found     {reason}" for reason in further_failures),
+        f"run directory  {run}",
+        f"to run again   {results.command}",
+    ]
+    if results.verdict == Verdict.INVALID:
+        lines.append(f"to replay      {replay_command(str(run), test)}")
+        if can_simulate(test.system) and test.operations is None:
+            words = ["splitbrain shrink", escape.shell(str(run)), *user_code_flags(test.system, test.workload)]
+            lines.append(f"to shrink      {' '.join(words)}")
+    lines += error_lines(run / HISTORY)
+    if results.verdict != Verdict.VALID:
+        lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
+    lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
+    return lines
+
+
+def verdict_line(results: Results) -> str:
     """Return the verdict and its reason in one line."""
     return escape.terminal(f"{results.verdict}: {results.reason}")
 
 
-def meaning(verdict: Verdict, broken: Collection[str], isolation: str | None = None) -> str:
-    """Return what a verdict says about the system. `broken` names the checks that found it invalid."""
-    if not broken or "linearizable" in broken:
+def meaning(verdict: Verdict, failed_checks: Collection[str], isolation: str | None = None) -> str:
+    """Return what a verdict says about the system, given the names of the checks that failed."""
+    if not failed_checks or "linearizable" in failed_checks:
         if isolation is not None and verdict is not Verdict.UNKNOWN:
             return f"these transactions {'satisfy' if verdict is Verdict.VALID else 'violate'} {isolation}"
         return _MEANING[verdict]
-    if "invariants" in broken:
+    if "invariants" in failed_checks:
         return "the nodes violated Raft's guarantees"
-    return "a node crashed" if "exits" in broken else "the cluster did not recover"
+    return "a node crashed" if "exits" in failed_checks else "the cluster did not recover"
 
 
 def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:
@@ -83,7 +154,8 @@ def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:
     ]
 
 
-def _numbers(results: Results) -> list[str]:
+def _count_lines(results: Results) -> list[str]:
+    """Return the numbers of operations, faults and elections, and the faults that were skipped."""
     operations = results.operations
     counts = Counter(row.fault for row in results.faults)
     faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
@@ -92,12 +164,4 @@ def _numbers(results: Results) -> list[str]:
         f"faults         {faults}",
         *(f"skipped        {name}: {reason}" for name, reason in results.skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
-        *check_lines(results.checks, results.reason),
-        # The detail of the invariants already lists all that are violated.
-        *(
-            f"also found     {other.reason}"
-            for name, check in results.checks.items()
-            for other in check.others
-            if name != "invariants"
-        ),
     ]

@@ -27,7 +27,7 @@ def summary_lines(summary: Summary) -> list[str]:
         *map(str, summary.timeline),
         f"failure        {summary.signature}",
         *([f"recorded as    {recorded}"] if recorded != summary.signature else []),
-        f"shrunk         {summary.before.compared(summary.after)}",
+        f"shrunk         {summary.before.format_change(summary.after)}",
         *(["minimal        no single fault can be left out"] if summary.minimal and summary.after.faults else []),
         *notes,
         f"to replay      {summary.command}",

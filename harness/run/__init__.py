@@ -1,1 +1,1 @@
-"""One run: from its definition to its results, and again from its record."""
+"""Run a single test, check and save its results, and replay it from its artefact."""

@@ -1,9 +1,7 @@
-"""Artefacts: everything that is needed to reproduce a failure, in one small file.
+"""Artefacts: small files that hold everything needed to reproduce a failure.
 
-An artefact outlives the version that made it. So its first two fields, the format and that version, are read before
-the rest is trusted: a later version may have changed it.
-
-Not responsible for replaying it (`harness.run.replay`).
+An artefact may be read by a different version than the one that wrote it. Its first two fields, the format and the
+version, are therefore read first, before the rest is decoded. `harness.run.replay` replays artefacts.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ Version = Annotated[str, msgspec.Meta(max_length=200)]
 T = TypeVar("T")
 
 
-class _Head(msgspec.Struct, frozen=True):
+class _Header(msgspec.Struct, frozen=True):
     """The fields that every format has."""
 
     format: Integer
@@ -44,11 +42,11 @@ class _Head(msgspec.Struct, frozen=True):
 
 
 class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A run, reduced to what reproduces it.
+    """The part of a run that is needed to reproduce it.
 
-    `schedule` has the faults that took place, as requested and as resolved. In the simulator the definition alone, with
-    its seed, repeats the run. `failure` is the signature of the violation; None if there was none. `digest` is None for
-    a run on real nodes.
+    `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
+    seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None for a run on
+    real nodes.
     """
 
     format: Integer
@@ -61,89 +59,90 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
-    """This version cannot read or run what another one recorded; the message names both."""
+    """This version cannot read or run a record written by another version. The message names both versions."""
 
 
-def artefact_of(test: Test, results: Results | None, events: Sequence[Event]) -> Artefact:
+def build_artefact(test: Test, results: Results | None, events: Sequence[Event]) -> Artefact:
     """Return the artefact of a run; a run that was killed has no results."""
     return Artefact(
         format=FORMAT,
         version=test.version,
         seed=test.seed,
-        failure=failure_of(results) if results else None,
+        failure=first_signature(results) if results else None,
         digest=results.digest if results else None,
         definition=test,
         schedule=recorded(events, test.lasting, results.began_ns if results else None),
     )
 
 
-def failure_of(results: Results) -> Signature | None:
-    """Return the signature of the first violated check; None if none was."""
+def first_signature(results: Results) -> Signature | None:
+    """Return the signature of the first failed check, or None if no check failed."""
     return next((signature_of(name, check) for name, check in results.failed_checks.items()), None)
 
 
 def read_artefact(path: Path) -> Artefact:
-    """Return the artefact in a file, or of a run, which need not have failed.
+    """Read an artefact file, or the artefact of a run directory. The run need not have failed.
 
-    Raises `UsageError` if it is not one, `OtherVersion` if another version wrote it in a format of its own.
+    Raises `UsageError` if the path is neither, and `OtherVersion` if the format is not supported.
     """
     run = None
     if path.is_dir():
         run = RunDirectory(path.parent.parent, path)
         if not run.artefact.exists():
-            return _of_run(run)
+            return _build_from_run_directory(run)
         path = run.artefact
-    content = _content(path, named=run is None)
+    content = _read_bytes(path, follow_symlink=run is None)
     try:
-        head = untrusted_files.decode(path, content, _Head)
+        header = untrusted_files.decode(path, content, _Header)
     except BadRecord as error:
-        raise UsageError(f"{path}: not an artefact: {error.reason}; {_HINT}") from error
-    if not 1 <= head.format <= FORMAT:
+        raise UsageError(f"{path}: not an artefact: {error.reason}; {_PATH_HINT}") from error
+    if not 1 <= header.format <= FORMAT:
         raise OtherVersion(
-            f"{path}: made by splitbrain {short(head.version, 40)} in format {head.format}; "
+            f"{path}: made by splitbrain {short(header.version, 40)} in format {header.format}; "
             f"this is splitbrain {VERSION}, which reads formats 1 to {FORMAT}"
         )
-    artefact = _decoded(path, content, Artefact, head.version)
-    artefact = msgspec.structs.replace(artefact, definition=_renamed(artefact.definition, content))
+    artefact = _decode(path, content, Artefact, header.version)
+    artefact = msgspec.structs.replace(artefact, definition=_upgrade_workload_name(artefact.definition, content))
     if artefact.seed != artefact.definition.seed:
-        raise UsageError(f"{path}: its seed differs from that of its definition; {_HINT}")
+        raise UsageError(f"{path}: its seed differs from that of its definition; {_PATH_HINT}")
     return artefact
 
 
-_HINT = "give the artefact.json of a failed run, or the directory of any run"
+_PATH_HINT = "give the artefact.json of a failed run, or the directory of any run"
 
 
-def _of_run(run: RunDirectory) -> Artefact:
+def _build_from_run_directory(run: RunDirectory) -> Artefact:
     """Return the artefact of a run that has none because it did not fail, or was killed."""
     if not run.definition.exists():
-        raise UsageError(f"{run.path}: not a run; {_HINT}")
-    content = _content(run.definition)
-    test = _renamed(_decoded(run.definition, content, Test), content)
-    results = _decoded(run.results, _content(run.results), Results, test.version) if run.results.exists() else None
+        raise UsageError(f"{run.path}: not a run; {_PATH_HINT}")
+    content = _read_bytes(run.definition)
+    test = _upgrade_workload_name(_decode(run.definition, content, Test), content)
+    results = _decode(run.results, _read_bytes(run.results), Results, test.version) if run.results.exists() else None
     untrusted_files.require_file(run.history)
     with open_binary(run.history) as lines:
         events = [event for _, event in jsonl.events(lines, str(run.history), "drop")]
-    return artefact_of(test, results, events)
+    return build_artefact(test, results, events)
 
 
-def _renamed(test: Test, content: bytes) -> Test:
-    """Return the test under today's names: 0.1.0, which recorded no system, called `cas-register` `register`."""
+def _upgrade_workload_name(test: Test, content: bytes) -> Test:
+    """Correct the workload of a test from 0.1.0, which recorded no system and called `cas-register` `register`."""
     return test if b'"system"' in content else msgspec.structs.replace(test, workload="cas-register")
 
 
-def _content(path: Path, named: bool = False) -> bytes:
-    """Return the content of a file; only one that the user `named` may be a symbolic link."""
+def _read_bytes(path: Path, follow_symlink: bool = False) -> bytes:
+    """Read an untrusted file. Only a path that the user named may be a symbolic link."""
     try:
-        return untrusted_files.read(path, follow=named)
+        return untrusted_files.read(path, follow=follow_symlink)
     except BadRecord as error:
-        raise UsageError(f"{error}; {_HINT}") from error
+        raise UsageError(f"{error}; {_PATH_HINT}") from error
 
 
-def _decoded(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
+def _decode(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
+    """Decode a file that `version` wrote. Raises `OtherVersion` if its fields do not match, else `UsageError`."""
     try:
         return untrusted_files.decode(path, content, kind)
     except NotOfThatShape as error:
         made_by = f"made by splitbrain {short(version, 40)}, " if version else ""
         raise OtherVersion(f"{path}: {made_by}which splitbrain {VERSION} cannot read: {error.reason}") from error
     except BadRecord as error:
-        raise UsageError(f"{error}; {_HINT}") from error
+        raise UsageError(f"{error}; {_PATH_HINT}") from error

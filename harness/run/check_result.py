@@ -1,4 +1,4 @@
-"""The outcome of one check of a run, as `results.json` has it."""
+"""The outcome of one check of a run, as stored in `results.json`."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import msgspec
 
 from splitbrain.checkers.result import Isolation, Verdict
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
-from splitbrain.harness.run.violation import AnyViolation, Standstill, Told
+from splitbrain.harness.run.violation import AnyViolation, DescribedViolation, LivenessViolation
 from splitbrain.harness.signature import Identity
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """A violation with its description. `detail` has many lines: the counterexample, for instance."""
+    """A violation with its description. `detail` may span many lines, such as those of a counterexample."""
 
     reason: str
     detail: str
@@ -28,9 +28,10 @@ class Failure(msgspec.Struct, frozen=True):
 class Check(msgspec.Struct, frozen=True):
     """The outcome of one check.
 
-    `violation` is the first that makes it invalid, as data; `reason` and `detail` describe it. `others` has one
-    violation for each further signature. If the check `is_complete`, the run has no violation of yet another kind.
-    `legacy` is what earlier releases would have identified the failure by.
+    `violation` is the first violation found, and `reason` and `detail` describe it. `others` has one violation for each
+    further signature. `is_complete` means that the run has no violation with any other signature. `legacy` identifies
+    the failure as earlier releases would have. `is_out_of_memory` means that the verdict is unknown because the checker
+    ran out of memory.
     """
 
     verdict: Verdict
@@ -41,10 +42,11 @@ class Check(msgspec.Struct, frozen=True):
     others: Sequence[Failure] = ()
     is_complete: bool = True
     legacy: Identity | None = None
+    is_out_of_memory: bool = False
 
     @property
     def identity(self) -> Identity | None:
-        """What signatures are made from; None if an old version made the results."""
+        """The rule and shape of the first violation; None in the results of old versions."""
         return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
 
 
@@ -54,7 +56,7 @@ def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is
     for failure in failures:
         distinct.setdefault(failure.identity, failure)
     first, *others = distinct.values()
-    if isinstance(first.violation, Standstill | Told) and first.violation.legacy_rule is not None:
+    if isinstance(first.violation, LivenessViolation | DescribedViolation) and first.violation.legacy_rule is not None:
         legacy = Identity(first.violation.legacy_rule)
     return Check(
         Verdict.INVALID,
@@ -68,7 +70,8 @@ def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is
 
 
 def crashed_check(error: BaseException) -> Check:
-    """Return an unknown result for the exception that is being handled: a check that crashed proves nothing."""
+    """Return an unknown check for the exception being handled, since a checker that crashed proves nothing."""
     trace = traceback.format_exc()
-    how = OUT_OF_MEMORY if is_out_of_memory(trace) else "the checker crashed"
-    return Check(Verdict.UNKNOWN, f"{how}: {error!r}", trace)
+    if is_out_of_memory(trace):
+        return Check(Verdict.UNKNOWN, f"{OUT_OF_MEMORY}: {error!r}", trace, is_out_of_memory=True)
+    return Check(Verdict.UNKNOWN, f"the checker crashed: {error!r}", trace)

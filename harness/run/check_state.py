@@ -1,8 +1,8 @@
-"""Record how far the check of a campaign's run got, so that a violation is not lost together with the results.
+"""Record the progress of a campaign run's check, so that a violation is not lost if the results cannot be saved.
 
 The campaign creates a small file before the run starts, and the run overwrites it in place. Unlike saving the results,
-that needs no free block, no free inode and no writable directory. A run without results is repeated, or tolerated as
-a crash, only if this file shows that it cannot have found a violation.
+that needs no free block, no free inode and no writable directory. A run without results is repeated, or tolerated as a
+crash, only if this file shows that it cannot have found a violation.
 """
 
 from __future__ import annotations
@@ -60,10 +60,10 @@ def write(run: Path, state: CheckState) -> None:
 
 @contextmanager
 def checking(run: Path, is_deterministic: bool) -> Iterator[Callable[[], None]]:
-    """Enclose the check of a run. Yields the function to call as soon as a violation is found.
+    """A context manager around the check of a run. Yields the function to call as soon as a violation is found.
 
-    A process that is killed inside may have found a violation without recording it. That does not matter if the run
-    `is_deterministic`, because repeating it finds the same violation.
+    A process that is killed during the check may have found a violation without recording it. That does not matter if
+    the run `is_deterministic`, because repeating it finds the same violation.
     """
     if not is_deterministic:
         write(run, CheckState.CHECKING)

@@ -1,6 +1,6 @@
-"""The environment of a run: by name, or the most realistic one that this machine can run.
+"""Choose and create the environment of a run: the named one, or the most realistic one that this machine supports.
 
-Imports an environment only when it is used, so that a short simulation does not wait for the others.
+Environments are imported on first use, so that a short simulation does not pay for importing the others.
 """
 
 from __future__ import annotations
@@ -16,14 +16,13 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
     from splitbrain.harness.environments.ssh.authentication import SshAccess
 
-_AUTOMATIC = ("docker", "local", "sim")
-"""What `auto` may take, the most realistic first; machines of the user's must be named."""
+_AUTO_CANDIDATES = ("docker", "local", "sim")
+"""The candidates for `--env auto`, most realistic first. Environments on existing machines must be named explicitly."""
 
 
 def require_known(name: str) -> None:
@@ -32,38 +31,38 @@ def require_known(name: str) -> None:
         raise UsageError(f"--env {name}: must be one of {', '.join([AUTO, *ENVIRONMENTS])}")
 
 
-def unavailable(environment: type[Environment]) -> str | None:
-    """Return why this machine cannot run that environment, in one line; None if it can. Quick, and changes nothing."""
+def why_unavailable(environment: type[Environment]) -> str | None:
+    """Return in one line why this machine cannot run the environment, or None if it can. Has no side effects."""
     reason = environment.unavailable()
-    if reason is None and environment is not SimEnvironment:
+    if reason is None and not environment.is_simulated:
         reason = undo_log.unavailable()  # changes to real nodes are recorded before they are made
     return reason
 
 
 def choose(name: str) -> tuple[str, str]:
-    """Return the environment to use and why. Raises `UsageError` if this machine cannot run the one named."""
+    """Return the name of the environment and the reason for choosing it. Raises `UsageError` if it is unavailable."""
     require_known(name)
     if name != SimEnvironment.name and (reason := needs_linux()):  # the others cannot even be imported
         if name == AUTO:
             return SimEnvironment.name, f"every other environment {reason}"
         raise UsageError(f"--env {name}: {reason}")
     if name != AUTO:
-        reason = unavailable(ENVIRONMENTS[name])
+        reason = why_unavailable(ENVIRONMENTS[name])
         if reason is not None:
             raise UsageError(f"--env {name}: {reason}")
         return name, "as requested"
-    passed_over: list[str] = []
-    for environment in map(ENVIRONMENTS.__getitem__, _AUTOMATIC):
-        reason = unavailable(environment)
+    rejections: list[str] = []
+    for environment in map(ENVIRONMENTS.__getitem__, _AUTO_CANDIDATES):
+        reason = why_unavailable(environment)
         if reason is None:
-            return environment.name, "; ".join(passed_over) or "the most realistic one"
-        passed_over.append(f"no {environment.name}: {reason}")
+            return environment.name, "; ".join(rejections) or "the most realistic one"
+        rejections.append(f"no {environment.name}: {reason}")
     raise AssertionError("the simulator needs nothing")
 
 
-def make(test: Test, system: System, directory: Path, say: Callable[[str], None]) -> Environment:
+def create_environment(test: Test, system: System, directory: Path, say: Callable[[str], None]) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
-    # A disk of its own would only be too small for a system that cannot have it filled.
+    # Without disk faults, a separate small disk would only risk running full.
     disk_megabytes = None if Capability.DISK in system.lacks else test.disk_megabytes
     if test.environment == "docker":
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
@@ -92,21 +91,21 @@ def make(test: Test, system: System, directory: Path, say: Callable[[str], None]
         from splitbrain.harness.environments.ssh.hosts import ssh_hosts
 
         return SshEnvironment(ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
-    if not isinstance(system, Raft):
-        raise _not_simulated(system)
+    if not system.supports_simulation:
+        raise _cannot_simulate_error(system)
     return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))
 
 
 def require_possible(test: Test) -> None:
-    """Raise `UsageError` if the system cannot run in that environment, or if a file is missing that a login needs."""
+    """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
     system = SYSTEMS.find(test.system)
-    if test.environment == SimEnvironment.name and not issubclass(system, Raft):
-        raise _not_simulated(system)
+    if test.environment == SimEnvironment.name and not system.supports_simulation:
+        raise _cannot_simulate_error(system)
     if test.environment == "ssh":
         ssh_access(test)
 
 
-def _not_simulated(system: System | type[System]) -> UsageError:
+def _cannot_simulate_error(system: System | type[System]) -> UsageError:
     return UsageError(f"--env sim: {system.name} has no simulated node; choose docker, local or ssh")
 
 

@@ -1,4 +1,4 @@
-"""The most frequent errors of clients. A run may be valid although most calls failed, so they are always shown."""
+"""Count the most frequent client errors. They are always shown, since a run can be valid although most calls failed."""
 
 from __future__ import annotations
 
@@ -11,20 +11,22 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.client import ANSWERS
 
-_MOST = 3
+_MAX_LISTED_ERRORS = 3
 
 
 class ErrorShare(msgspec.Struct, frozen=True):
+    """An error message, how often it occurred, and that count as a fraction of all operations."""
+
     error: str
     count: int
     share: float
 
 
 def error_shares(events: Iterable[Event], operations: int) -> list[ErrorShare]:
-    """Return the most frequent errors and the sum of all others, each with its share of so many operations."""
+    """Return the most frequent errors and one entry for all others, each as a share of `operations`."""
     failed = (event for event in events if event.error and event.error not in ANSWERS and event.process != NEMESIS)
     counts = Counter(f"{event.f}: {event.error}" for event in failed)
-    listed = counts.most_common(_MOST)
-    if rest := counts.total() - sum(count for _, count in listed):
-        listed.append(("other errors", rest))
-    return [ErrorShare(short(error), count, count / max(operations, count)) for error, count in listed]
+    most_frequent = counts.most_common(_MAX_LISTED_ERRORS)
+    if rest := counts.total() - sum(count for _, count in most_frequent):
+        most_frequent.append(("other errors", rest))
+    return [ErrorShare(short(error), count, count / max(operations, count)) for error, count in most_frequent]

@@ -1,4 +1,4 @@
-"""The one place where the definition of a test becomes a system, an environment and a run."""
+"""Build the system and the environment that a test defines, and run the test on them."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
+from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run import choose_environment
@@ -25,20 +25,21 @@ def run_test(
     watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
     issued: list[ScheduledOperation] | None = None,
 ) -> Results:
-    """Run the test in this process and return its results; what `watch` returns is entered while it runs.
+    """Run the test in this process and return its results. The context manager from `watch` encloses the run.
 
-    Raises `UsageError` if the system cannot run in that environment. `local` needs a process in a private namespace.
+    Raises `UsageError` if the system cannot run in the test's environment. For `local`, this process must be in a
+    private namespace.
     """
-    if test.environment != SimEnvironment.name:
+    if not ENVIRONMENTS[test.environment].is_simulated:
         ignore_proxies()
-    # libfaketime does not touch the monotonic clock, so nodes must use the other one to be affected.
+    # libfaketime does not affect the monotonic clock, so nodes must use the real-time clock to see clock faults.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
-    kind = SYSTEMS.find(test.system)
+    system_class = SYSTEMS.find(test.system)
     tuning = test.settings()
     if test.tuning == RANDOM_TUNING:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
-    system = kind(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
-    environment = choose_environment.make(test, system, directory.path, say)
+    system = system_class(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
+    environment = choose_environment.create_environment(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)
 

@@ -1,8 +1,8 @@
-"""The driver: carries out what the interpreter decides, on real or virtual time.
+"""The driver executes the operations that the interpreter schedules, in real or virtual time.
 
-It starts each operation on its thread, records both of its events, and wakes up when the next one is due. An operation
-begins when its thread is prepared for it: a client that is still connecting does not compete with anybody. The nemesis
-records its operations itself (`nemesis.operations`).
+It starts each operation on its thread, records the invocation and the completion, and wakes up when the next operation
+is due. An operation is invoked only once its thread is prepared, so the time spent connecting does not count as
+concurrency. The nemesis records its own operations (`nemesis.operations`).
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from splitbrain.harness.generator.interpreter import Completion, Done, Interpret
 from splitbrain.harness.run.history_file import HistoryFile
 
 Handler = Callable[[Event], Awaitable[Completion]]
-"""Carries out the operations of one thread. It returns a completion, whatever happens, and raises only for bugs."""
+"""Executes the operations of one thread. Always returns a completion, and raises only because of a bug."""
 
 Prepare = Callable[[], Awaitable[None]]
-"""Does what a thread needs before it can begin an operation."""
+"""Prepares a thread for its next operation, for example by opening a client."""
 
 
 class Driver:
@@ -46,9 +46,10 @@ class Driver:
         self._alarm_ns: int | None = None
 
     async def drive(self, generator: Generator, on_due: Callable[[Event], None] | None = None) -> None:
-        """Run the generator until it is exhausted and all operations have completed. Cancelled, begin nothing more.
+        """Run the generator until it is exhausted and all operations have completed. No operation starts after
+        cancellation.
 
-        `on_due` gets each invocation when it is due, which is before its thread is prepared.
+        `on_due` is called with each invocation when it is due, before its thread is prepared.
         """
         self._on_due = on_due
         self._interpreter.begin(generator)
@@ -60,7 +61,7 @@ class Driver:
             self._finished = None
 
     def _advance(self) -> None:
-        """Start every operation that is due, and come back when the next one is."""
+        """Start every operation that is due, and set an alarm for the next one."""
         runtime, interpreter = self._runtime, self._interpreter
         if self._finished is None:
             return
@@ -70,13 +71,14 @@ class Driver:
                 break
             if self._on_due is not None:
                 self._on_due(decision)
-            runtime.spawn(self._carry_out(decision))
+            runtime.spawn(self._execute(decision))
         if isinstance(decision, Later):
             self._wake_at(decision.time_ns)
         elif isinstance(decision, Done) and not self._finished.done():
             self._finished.set_result(None)
 
-    async def _carry_out(self, planned: Event) -> None:
+    async def _execute(self, planned: Event) -> None:
+        """Prepare the operation's thread, execute the operation, and record both of its events."""
         thread = self._interpreter.thread_of(planned)
         if thread in self._prepare:
             await self._prepare[thread]()
@@ -88,12 +90,12 @@ class Driver:
         self._advance()
 
     def _wake_at(self, time_ns: int) -> None:
-        # There is one alarm, the earliest. If it rings in vain, the interpreter is merely asked once more.
+        # Only the earliest alarm counts. A spurious one is harmless: it just polls the interpreter again.
         if self._alarm_ns is None or time_ns < self._alarm_ns:
             self._alarm_ns = time_ns
-            self._runtime.call_at(time_ns, lambda: self._ring(time_ns))
+            self._runtime.call_at(time_ns, lambda: self._on_alarm(time_ns))
 
-    def _ring(self, time_ns: int) -> None:
+    def _on_alarm(self, time_ns: int) -> None:
         if self._alarm_ns == time_ns:
             self._alarm_ns = None
             self._advance()

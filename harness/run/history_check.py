@@ -16,15 +16,16 @@ from splitbrain.checkers.linearizability.counterexample.serialize import seriali
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
+from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
-from splitbrain.harness.run.violation import Told
-from splitbrain.harness.signature import Identity, plain_words, without_details
+from splitbrain.harness.run.violation import DescribedViolation
+from splitbrain.harness.signature import Identity, plain_words
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test
 
 
-class _Search(NamedTuple):
-    """What the search for further violations needs. It has a time limit of its own."""
+class _SearchContext(NamedTuple):
+    """The inputs of the search for further violations, which has its own time limit."""
 
     test: Test
     meter: Meter
@@ -32,10 +33,10 @@ class _Search(NamedTuple):
 
 
 def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violation: Callable[[], None]) -> Check:
-    """Return the check `linearizable`. Calls `on_violation` as soon as the history is known to be invalid."""
+    """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid."""
     try:
         history = History.of_events(events, HISTORY)
-        result = _call_workload(test, history, test.check_limit_s)
+        result = _run_workload_check(test, history, test.check_limit_s)
     except ModelError as error:  # replies that do not fit the model
         return Check(Verdict.UNKNOWN, str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
@@ -48,34 +49,36 @@ def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violati
         end_ns = began_ns + int(test.time_limit_s * 1e9)
         fault_times = sorted([end_ns, *(event.time for event in events if event.process == NEMESIS)])
         meter = Meter(Budget(seconds=test.check_limit_s), PausableClock())
-        check = _describe_failures(result, history, _Search(test, meter, fault_times))
+        check = _describe_failures(result, history, _SearchContext(test, meter, fault_times))
     return check if result.isolation is None else replace(check, isolation=result.isolation)
 
 
-def _call_workload(test: Test, history: History, limit_s: float | None) -> Result:
+def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:
     result = test.new_workload().check(history, Budget(seconds=limit_s))
     if not isinstance(result, Result):
         raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
     return result
 
 
-def _describe_failures(result: Result, history: History, search: _Search) -> Check:
+def _describe_failures(result: Result, history: History, search: _SearchContext) -> Check:
+    """Build the check for an invalid result, with as many distinct failures as can be found in time."""
     legacy = None if result.violation is None else Identity(*legacy_rule(result.violation))
     failures: list[Failure] = []
     is_complete = True
     try:
-        for more, is_part_complete in _find_failures(result, history, search):
-            failures += more
+        for part_failures, is_part_complete in _find_failures(result, history, search):
+            failures += part_failures
             is_complete &= is_part_complete
     except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
         is_complete = False
     return failed_check(failures or [_first_failure(result, history)], legacy, is_complete)
 
 
-def _find_failures(result: Result, history: History, search: _Search) -> Iterator[tuple[list[Failure], bool]]:
-    """Yield failures, and whether those are all of their part of the history.
+def _find_failures(result: Result, history: History, search: _SearchContext) -> Iterator[tuple[list[Failure], bool]]:
+    """For each part of the history, yield its failures and whether that list is complete.
 
-    A user's workload may check its keys one by one and return at the first violation. It is then asked about the rest.
+    A custom workload may check keys one by one and return at the first violation. It is then run again on the remaining
+    keys.
     """
     while result.violation is not None:
         yield _find_violations(result, search)
@@ -85,7 +88,7 @@ def _find_failures(result: Result, history: History, search: _Search) -> Iterato
         if len(rest) in (0, len(history)):
             return
         history = history.part(rest)
-        result = _call_workload(search.test, history, search.meter.seconds_left)
+        result = _run_workload_check(search.test, history, search.meter.seconds_left)
     if result.anomaly is not None:
         yield _find_anomalies(result, history, search)
     elif result.verdict is Verdict.INVALID:
@@ -94,16 +97,18 @@ def _find_failures(result: Result, history: History, search: _Search) -> Iterato
         yield [], result.verdict is Verdict.VALID
 
 
-def _find_violations(result: Result, search: _Search) -> tuple[list[Failure], bool]:
+def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failure], bool]:
+    """Return the linearizability violations on all keys, and whether the search finished."""
     from splitbrain.checkers.all_violations import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
     # The reason may say how few keys the workload's check has looked at, which is no longer true.
     reason = re.sub(r" \d+ of \d+ checked keys, of \d+ in all\.", "", result.with_violation(first).reason)
-    return [_describe(first, reason), *map(_describe, others)], is_complete
+    return [_to_failure(first, reason), *map(_to_failure, others)], is_complete
 
 
-def _find_anomalies(result: Result, history: History, search: _Search) -> tuple[list[Failure], bool]:
+def _find_anomalies(result: Result, history: History, search: _SearchContext) -> tuple[list[Failure], bool]:
+    """Return the forbidden transaction anomalies and the lost writes, and whether the search finished."""
     from splitbrain.checkers.lost_transaction_writes import find_lost_writes
 
     isolation = result.isolation
@@ -114,32 +119,33 @@ def _find_anomalies(result: Result, history: History, search: _Search) -> tuple[
         for anomaly in forbidden[1:]
     ]
     lost, is_complete = find_lost_writes(history, isolation, search.meter, search.fault_times)
-    return [_first_failure(result, history), *others, *map(_describe, lost)], is_complete
+    return [_first_failure(result, history), *others, *map(_to_failure, lost)], is_complete
 
 
 def _first_failure(result: Result, history: History) -> Failure:
+    """Return the failure that the result reports. If it only has a reason, derive the rule from that text."""
     if result.anomaly is not None:
         return Failure(result.reason, result.anomaly.table(), result.anomaly)
     if result.violation is not None:
-        return _describe(result.violation, result.reason)
-    values = {text for op in history for text in _spellings([op.key, op.value, op.result, op.actual, op.process])}
+        return _to_failure(result.violation, result.reason)
+    values = {text for op in history for text in _value_strings([op.key, op.value, op.result, op.actual, op.process])}
     rule = plain_words(result.reason, values | {"None", "True", "False"}) or "the workload's check failed"
-    return Failure(result.reason, "", Told(rule, legacy_rule=without_details(result.reason)))
+    return Failure(result.reason, "", DescribedViolation(rule, legacy_rule=without_details(result.reason)))
 
 
-def _describe(violation: Violation, reason: str = "") -> Failure:
+def _to_failure(violation: Violation, reason: str = "") -> Failure:
     return Failure(
         reason or f"not linearizable. {violation.statement}", violation.table(), serialize_violation(violation)
     )
 
 
-def _spellings(value: object) -> Iterator[str]:
-    """Yield the value, or each value in a collection, as a message may have it outside of quotes and brackets."""
+def _value_strings(value: object) -> Iterator[str]:
+    """Yield the strings by which a value, or the items of a collection, may appear unquoted in a message."""
     if isinstance(value, Mapping):
-        yield from _spellings([*value.items()])
+        yield from _value_strings([*value.items()])
     elif isinstance(value, list | tuple | frozenset):
         for item in value:
-            yield from _spellings(item)
+            yield from _value_strings(item)
     elif isinstance(value, bytes):
         yield value.decode(errors="replace")
     elif value is None:

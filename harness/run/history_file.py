@@ -1,4 +1,4 @@
-"""The history of a run, in a file from the start: runs may last for hours, so it is read only when it is needed."""
+"""Write the history of a run to its file as it happens. Runs may last for hours, so it is read back only on demand."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
 
-_BATCH = 256
+_SIMULATED_BATCH_SIZE = 256
 
 
 class HistoryFile:
-    """A history that is readable at any time, even after this process was killed.
+    """An append-only history that is readable at any time, even after this process was killed.
 
-    Each event is passed to the kernel before the next one is taken: SIGKILL loses none of them, but may cut the last.
-    With a `digest` they are written in batches instead, since a simulated run can be repeated.
+    Each event is passed to the kernel before the next is accepted, so SIGKILL can at most truncate the last line. With
+    a `digest`, events are written in batches instead, since a simulated run can be repeated.
     """
 
     def __init__(self, path: Path, digest: Digest | None = None) -> None:
@@ -28,54 +28,55 @@ class HistoryFile:
         self._file = path.open("wb", buffering=0)
         self._encode_lines = msgspec.json.Encoder().encode_lines
         self._digest = digest
-        self._batch = 1 if digest is None else _BATCH
+        self._batch_size = 1 if digest is None else _SIMULATED_BATCH_SIZE
         self._unwritten: list[Event] = []
         self._size = 0
         self._count = 0
-        self._read: list[Event] = []
-        self._read_size = 0
+        self._cached_events: list[Event] = []
+        self._cached_size = 0
 
     def record(self, event: Event) -> None:
-        """Append the event; its index is its place. Raises `EnvironmentFailure` if that fails.
+        """Append the event, with its position as its index. Raises `EnvironmentFailure` if the write fails.
 
-        It is then written before the next one, if ever. So what is in the file has no gap, whatever happens.
+        The event then stays buffered and is written before any later one, so the file never has a gap.
         """
         self._unwritten.append(event if event.index == self._count else replace(event, index=self._count))
         self._count += 1
-        if len(self._unwritten) >= self._batch:
-            self._write()
+        if len(self._unwritten) >= self._batch_size:
+            self._flush()
 
     def events(self, first: int = 0) -> list[Event]:
         """Return all events, or those from index `first` on. Each is read from the file once."""
-        self._write()
-        return self._written()[first:]
+        self._flush()
+        return self._read_written()[first:]
 
     def peek(self) -> list[Event]:
         """Return all events without writing any. The digest depends on when batches are written."""
-        return self._written() + self._unwritten
+        return self._read_written() + self._unwritten
 
-    def _written(self) -> list[Event]:
+    def _read_written(self) -> list[Event]:
+        """Return the events in the file, decoding only those that were appended since the last call."""
         with self._path.open("rb") as file:
-            file.seek(self._read_size)
+            file.seek(self._cached_size)
             new = [*map(_decode, file)]
-            self._read += new
-            self._read_size = file.tell()
-        return self._read
+            self._cached_events += new
+            self._cached_size = file.tell()
+        return self._cached_events
 
     def close(self) -> None:
         """Write what is left, and close the file. Raises `EnvironmentFailure` if the end of the history is lost."""
         try:
-            self._write()
+            self._flush()
         finally:
             self._unwritten.clear()
             self._file.close()
 
-    def _write(self) -> None:
+    def _flush(self) -> None:
         if not self._unwritten:
             return  # the file may be closed already
         lines = self._encode_lines(self._unwritten)
         try:
-            # At its place: Ctrl-C may come before the next line of code, and then the same is written once more.
+            # Write at an explicit offset: if Ctrl-C arrives right after the write, the same lines are written again.
             self._file.seek(self._size)  # Windows has no os.pwrite
             written = os.write(self._file.fileno(), lines)
             if written != len(lines):
@@ -84,7 +85,7 @@ class HistoryFile:
             with suppress(OSError):  # the last line then stays incomplete, as after SIGKILL
                 os.ftruncate(self._file.fileno(), self._size)
             raise EnvironmentFailure(f"{self._path} cannot be written: {error.strerror}") from error
-        self._unwritten, self._size = [], self._size + len(lines)  # without a call, so that nothing comes between
+        self._unwritten, self._size = [], self._size + len(lines)  # no call here, so Ctrl-C cannot interrupt it
         if self._digest is not None:
             self._digest.add(lines)
 

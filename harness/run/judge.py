@@ -1,6 +1,6 @@
-"""The judgement: from what was recorded of a run to a verdict, with its reason and its numbers.
+"""Turn the recorded history and findings of a run into its results: the verdict, the reason and the statistics.
 
-A check that could not be made is `unknown`, so it can never come out as valid.
+A check that could not be completed is `unknown`, never valid.
 """
 
 from __future__ import annotations
@@ -22,38 +22,42 @@ from splitbrain.harness.nemesis.specs import is_skipped
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.client_errors import ErrorShare, error_shares
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.monitor import never_served, served_before
-from splitbrain.harness.run.node_exits import Exit, unexplained
-from splitbrain.harness.run.stalls import first_stall
+from splitbrain.harness.run.monitor import find_never_answered, has_served_before_faults
+from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits
+from splitbrain.harness.run.stalls import find_first_stall
 from splitbrain.harness.run.violation import (
-    Standstill,
+    LivenessViolation,
     broken_invariants,
-    crashed,
+    crash_violation,
+    lasting_fault_violation,
     recovery_failures,
-    stalled,
-    unserved,
-    unserved_meanwhile,
+    stall_violation,
+    unserved_violation,
 )
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
-_ENOUGH_UPDATES = 100
-"""So many would have overlapped at least once if their clients had competed."""
+_MIN_UPDATES_TO_EXPECT_OVERLAP = 100
+"""With this many updates, at least two should overlap if the clients really run concurrently."""
 
-_CAUSE_RECORDS = "No record came to strike at: add a fault that causes one, such as partition, kill or membership."
+_NO_TRIGGER_HINT = "No trigger event occurred: add a fault that causes one, such as partition, kill or membership."
 
 
 class Findings(msgspec.Struct):
-    """What is known of a run besides its history.
+    """The observations of a run that are not in its history.
 
-    `failure` is what aborted it, `unrecovered` why the healed cluster was not healthy, `unserved` the keys that it did
-    not serve (None if the run did not get so far), `unserved_meanwhile` those that it did not serve under lasting
-    faults, `skipped` the faults that were not possible here, with the reason, `interference` what others did to nodes.
-    `blocking` says which methods of clients blocked. `digest` identifies a simulated run, `origin` relates its times to
-    those of logs and traces. `traces` is the directory of the Raft traces, None if the system keeps none.
-    `exits` and `stall_limit_s` are None unless the system must neither exit by itself nor stall for that long.
+    - `failure`: the error that aborted the run.
+    - `unrecovered`: why the healed cluster was not healthy.
+    - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
+    - `unserved_meanwhile`: the keys that it did not serve under lasting faults.
+    - `skipped`: the faults that could not be injected here, with the reasons.
+    - `interference`: what another process did to the nodes.
+    - `blocking`: the client methods that blocked their event loop.
+    - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
+    - `traces`: the directory of the Raft traces; None if the system writes none.
+    - `exits`, `stall_limit_s`: None unless node exits, or stalls of that length, are failures of this system.
     """
 
     failure: str | None = None
@@ -77,9 +81,9 @@ _ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was reques
 class Results(msgspec.Struct, frozen=True):
     """The content of `results.json`.
 
-    `digest` is equal for two simulated runs in which everything happened alike; None on real nodes. `lines` has the
-    length of each file that the run is judged by, so that a copy that broke off is recognised. `began_ns` is the time
-    in the history from which scheduled faults and operations are counted.
+    `digest` is equal for two simulated runs that behaved identically, and None on real nodes. `lines` has the line
+    count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
+    scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
     """
 
     verdict: Verdict
@@ -100,6 +104,7 @@ class Results(msgspec.Struct, frozen=True):
     errors: Sequence[ErrorShare] = ()
     began_ns: int | None = None
     spellings: Spellings = Spellings()
+    is_out_of_memory: bool = False
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -114,41 +119,44 @@ def judge(
     run: str = "RUN",
     on_violation: Callable[[], None] = lambda: None,
 ) -> Results:
-    """Return the results of the run that is kept in the directory `run`.
+    """Run all checks and return the results. `run` is the run's directory, for the command that repeats it.
 
     Calls `on_violation` once the run is known to be invalid, before any further check that may take long.
     """
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
-    exits = unexplained(findings.exits or (), recorded_faults(events))
-    if findings.interference is None and (foreign := [one for one in exits if not one.is_crash]):
-        findings = msgspec.structs.replace(findings, interference=str(foreign[0]))
+    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
+    if findings.interference is None and (
+        external_exits := [node_exit for node_exit in exits if not node_exit.is_crash]
+    ):
+        findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
     liveness = {
-        "recovery": _recovery(test, findings, events),
-        **({"exits": _exits(exits)} if findings.exits is not None else {}),
+        "recovery": _check_recovery(test, findings, events),
+        **({"exits": _check_exits(exits)} if findings.exits is not None else {}),
     }
     if any(check.verdict is Verdict.INVALID for check in liveness.values()):
         on_violation()
     checks = {
         "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
-        **({"invariants": invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
+        **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         **liveness,
-        "nemesis": _nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
-        "stats": _stats(test, events, findings.blocking),
+        "nemesis": _check_nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
+        "stats": _check_stats(test, events, findings.blocking),
     }
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
-        checks |= {name: _with_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
+        checks |= {name: _add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
-    # The reason is that of the first check with the merged verdict; but what aborted the run comes before everything.
+    # Report the first check that has the merged verdict. If the run was aborted, the recovery check takes precedence.
     first = [checks["recovery"]] if findings.failure is not None else []
-    reason = next(check.reason for check in (*first, *checks.values()) if check.verdict == verdict)
+    deciding = next(check for check in (*first, *checks.values()) if check.verdict == verdict)
     operations = count_operations(events)
     return Results(
         verdict=verdict,
-        reason=reason,
+        reason=deciding.reason,
+        is_out_of_memory=deciding.is_out_of_memory,
         checks=checks,
         operations=operations,
         errors=error_shares(events, operations["total"]),
@@ -173,11 +181,11 @@ def count_operations(events: Sequence[Event]) -> dict[str, int]:
     return {"total": types["invoke"], "ok": types["ok"], "fail": types["fail"], "info": types["invoke"] - ended}
 
 
-def invariants(traces: Path, nodes: Sequence[Node]) -> Check:
+def check_raft_invariants(traces: Path, nodes: Sequence[Node]) -> Check:
     """Check Raft's invariants over the traces of the nodes."""
     try:
         outcome = check_invariants(traces, nodes)
-    except Exception as error:  # noqa: BLE001 - as above
+    except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
         return crashed_check(error)
     if not outcome.violations:
         return Check(outcome.verdict, outcome.reason, outcome.render())
@@ -186,7 +194,7 @@ def invariants(traces: Path, nodes: Sequence[Node]) -> Check:
     return failed_check([first, *others])
 
 
-def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
+def _check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
     """Check liveness: whether the healed cluster became healthy and served every key."""
     if findings.failure is not None:
         return Check(Verdict.UNKNOWN, f"the run was aborted: {findings.failure}")
@@ -195,109 +203,116 @@ def _recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
             return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.not_undone}")
     if findings.interference is not None:
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {findings.interference}")
-    if (findings.unrecovered or findings.unserved) and not served_before(events):
+    if (findings.unrecovered or findings.unserved) and not has_served_before_faults(events):
         problem = findings.unrecovered or f"{len(findings.unserved or ())} keys were not served"
         return Check(Verdict.UNKNOWN, f"the cluster never served a client before the first fault: {problem}")
-    if findings.unserved and not findings.unrecovered and (failed := never_served(events)):
+    if findings.unserved and not findings.unrecovered and (failed := find_never_answered(events)):
         return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; last error: {failed.error}")
     limit_s = test.recovery_limit_s
     if findings.unserved_meanwhile and 2 * test.concurrency < len(test.nodes):
-        why = "all clients may belong to nodes that the lasting fault has cut off"
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {why}; use --concurrency 1n or more")
+        cause = "all clients may belong to nodes that the lasting fault has cut off"
+        return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
     if findings.unserved_meanwhile:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _standstill(unserved_meanwhile(findings.unserved_meanwhile, limit_s, lasting))
+        return _failed_liveness_check(lasting_fault_violation(findings.unserved_meanwhile, limit_s, lasting))
     if findings.unserved is None:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
-    last = "fault was healed" if test.nemesis else "operation"
+    last_event = "fault was healed" if test.nemesis else "operation"
     if findings.unrecovered is not None:
-        return _standstill(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last))
+        return _failed_liveness_check(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last_event))
     if findings.unserved:
-        return _standstill(unserved(findings.unserved, limit_s, last))
+        return _failed_liveness_check(unserved_violation(findings.unserved, limit_s, last_event))
     workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
-    if stall_limit_s is not None and (stall := first_stall(events, workload.reads, stall_limit_s)):
-        return _standstill(stalled(stall, stall_limit_s))
+    if stall_limit_s is not None and (stall := find_first_stall(events, workload.reads, stall_limit_s)):
+        return _failed_liveness_check(stall_violation(stall, stall_limit_s))
     return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
 
 
-def _exits(exits: Sequence[Exit]) -> Check:
+def _check_exits(exits: Sequence[Exit]) -> Check:
     """Check that no node crashed, given the exits that no fault explains."""
-    if crashes := [Failure(str(crash), "", crashed(crash)) for crash in exits if crash.is_crash]:
+    if crashes := [Failure(str(crash), "", crash_violation(crash)) for crash in exits if crash.is_crash]:
         return failed_check(crashes)
     return Check(Verdict.UNKNOWN, str(exits[0])) if exits else Check(Verdict.VALID, "no node crashed")
 
 
-def _with_lease_caveat(check: Check) -> Check:
+def _add_lease_caveat(check: Check) -> Check:
+    """Append a warning to an invalid check: leases are unsafe under clock faults even in a correct system."""
     caveat = "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
     is_invalid = check.verdict is Verdict.INVALID
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _standstill(*failures: Standstill) -> Check:
+def _failed_liveness_check(*failures: LivenessViolation) -> Check:
     return failed_check([Failure(failure.sentence, "", failure) for failure in failures])
 
 
-def _stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
-    """Check that each kind of operation was answered at least once, much as Jepsen's `stats`: else it was not tested.
+def _check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
+    """Check that each kind of operation was answered at least once, like Jepsen's `stats` checker.
 
-    Nor were updates that never competed. So clients that are broken cannot make a run valid.
+    The verdict is also unknown if updates never overlapped. Either way the system was not really tested, so broken
+    clients cannot produce a valid run.
     """
     attempts = Counter(event.f for event in events if event.type == "invoke")
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}
     if not attempts:
         return Check(Verdict.UNKNOWN, "no operation was attempted")
     if test.operations is not None and answered:
-        # The only write of such a test may go to a leader that is cut off, and a correct one never answers it.
-        silent = "".join(f"; no {f} was answered" for f in attempts if f not in answered)
-        return Check(Verdict.VALID, f"clients issued the operations that the test lists{silent}")
+        # The only write of a scripted test may go to a partitioned leader, which correctly never answers it.
+        unanswered_note = "".join(f"; no {f} was answered" for f in attempts if f not in answered)
+        return Check(Verdict.VALID, f"clients issued the operations that the test lists{unanswered_note}")
     for f, count in attempts.items():
         if f not in answered:
             errors = (event.error for event in reversed(events) if event.f == f and isinstance(event.error, str))
             return Check(Verdict.UNKNOWN, f"no {f} succeeded in {count} attempts; last error: {next(errors, 'none')}")
-    blocks = " and ".join(f"`{name}` for {seconds * 1e3:.0f} ms" for name, seconds in blocking.methods.items())
-    if blocks and not blocking.apart:
-        why = f"a method of the client blocks the event loop that all clients share: {blocks}"
-        return Check(Verdict.UNKNOWN, f"clients took turns, so nothing was concurrent: {why}")
-    updates, pairs = competition(events, WORKLOADS.find(test.workload).reads)
-    if test.concurrency > 1 and updates >= _ENOUGH_UPDATES and not pairs:
+    blocking_text = " and ".join(f"`{name}` for {seconds * 1e3:.0f} ms" for name, seconds in blocking.methods.items())
+    if blocking_text and not blocking.apart:
+        cause = f"a method of the client blocks the event loop that all clients share: {blocking_text}"
+        return Check(Verdict.UNKNOWN, f"clients took turns, so nothing was concurrent: {cause}")
+    updates, pairs = count_overlaps(events, WORKLOADS.find(test.workload).reads)
+    if test.concurrency > 1 and updates >= _MIN_UPDATES_TO_EXPECT_OVERLAP and not pairs:
         return Check(Verdict.UNKNOWN, f"no two of {updates} updates overlapped on the same object: nothing competed")
-    note = f"; each client has had an event loop of its own, since a method blocks it: {blocks}" if blocks else ""
+    note = (
+        f"; each client has had an event loop of its own, since a method blocks it: {blocking_text}"
+        if blocking_text
+        else ""
+    )
     kinds = ", ".join(sorted(attempts))
     return Check(
         Verdict.VALID, f"every kind of operation was answered: {kinds}; {pairs} pairs of updates overlapped{note}"
     )
 
 
-def competition(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:
+def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:
     """Return how many updates were answered, and how many pairs of them overlapped on the same object."""
     invoked: dict[Process, int] = {}
     answered: set[int] = set()
-    for place, event in enumerate(events):
+    for index, event in enumerate(events):
         if event.type == "invoke":
-            invoked[event.process] = place
+            invoked[event.process] = index
         elif event.f not in reads and (event.type == "ok" or event.error in ANSWERS) and event.process in invoked:
-            answered |= {invoked[event.process], place}
-    under_way: Counter[Key] = Counter()
+            answered |= {invoked[event.process], index}
+    pending: Counter[Key] = Counter()
     pairs = 0
-    for place in sorted(answered):
-        event = events[place]
+    for index in sorted(answered):
+        event = events[index]
         if event.type == "invoke":
-            pairs += under_way[event.key]
-        under_way[event.key] += 1 if event.type == "invoke" else -1
+            pairs += pending[event.key]
+        pending[event.key] += 1 if event.type == "invoke" else -1
     return len(answered) // 2, pairs
 
 
-def _nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection[str]) -> Check:
-    """Check that each kind of fault took place, and that there is evidence of every single one.
+def _check_nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection[str]) -> Check:
+    """Check that each kind of fault occurred, and that there is evidence for every injected fault.
 
-    Otherwise the run is inconclusive, which is `unknown`. So it is if no fault counts, or none of a kind that was
-    `named`. With `all`, kinds come so close together that one may well fall into the outage of another.
+    Otherwise the run is inconclusive, and the verdict is unknown. A fault does not count if no operation was answered
+    around it. The run is also inconclusive if no fault counts at all, or none of a kind that the user `named`. Other
+    kinds are exempt, because under `all` one fault may well fall into the outage caused by another.
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        advice = _CAUSE_RECORDS if "events" in missing else ""
+        advice = _NO_TRIGGER_HINT if "events" in missing else ""
         return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place", advice)
-    if unproved := [f"inconclusive: {_problem(row)}" for row in faults if not row.proved]:
+    if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))
     if not names:
         return Check(Verdict.VALID, "no faults were requested")
@@ -306,21 +321,21 @@ def _nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection
     if missing := [name for name in names if not counts[name] and (name in named or not counts)]:
         kinds = " or ".join(missing)
         return Check(Verdict.UNKNOWN, f"inconclusive: nothing was answered during or around any {kinds}")
-    took_place = ", ".join(f"{counts[name]} x {name}" for name in names)
+    summary = ", ".join(f"{counts[name]} x {name}" for name in names)
     if unanswered:
-        took_place += f", not counting {unanswered.total()} around which nothing was answered"
-    return Check(Verdict.VALID, f"there is evidence of every fault: {took_place}")
+        summary += f", not counting {unanswered.total()} around which nothing was answered"
+    return Check(Verdict.VALID, f"there is evidence of every fault: {summary}")
 
 
-def _problem(row: FaultRow) -> str:
-    """Return why a fault is not proved."""
-    what = f"{row.fault} at {row.begin:.1f} s"
+def _describe_unproved_fault(row: FaultRow) -> str:
+    """Return why there is no proof that the fault took effect."""
+    fault = f"{row.fault} at {row.begin:.1f} s"
     if row.trouble is not None:
-        return f"{what} could not be applied: {row.trouble}"
+        return f"{fault} could not be applied: {row.trouble}"
     if row.lost is not None:
-        return f"{what} is not known to have lasted until its end: {row.lost}"
-    of = f"{row.asked}, resolved to {row.resolved}"
+        return f"{fault} is not known to have lasted until its end: {row.lost}"
+    request = f"{row.asked}, resolved to {row.resolved}"
     if row.evidence:
         partly = f"was only partly effective: {still_served(row.evidence)}no evidence at"
-        return f"{what} {partly} {', '.join(unseen(row.evidence))} ({of})"
-    return f"{what} had no effect: no evidence of {of}"
+        return f"{fault} {partly} {', '.join(unseen(row.evidence))} ({request})"
+    return f"{fault} had no effect: no evidence of {request}"

@@ -1,4 +1,7 @@
-"""What becomes of nodes without the harness' doing, so that nobody takes it for the system's fault, or for a proof."""
+"""Detect problems that neither the harness nor the system caused, such as stray processes and external kills.
+
+They must not be blamed on the system under test, nor let a run pass.
+"""
 
 from __future__ import annotations
 
@@ -11,69 +14,79 @@ from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.client import is_answer
-from splitbrain.harness.systems.cluster import FOREGROUND
+from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND
 
 _POLL_S = 1.0
-_SILENCE_NS = 1_500_000_000
-_ENOUGH_FAILURES = 10
+_DOWN_AFTER_NS = 1_500_000_000
+_MIN_FAILURES = 10
 
 
-async def watch(environment: Environment) -> None:
-    """Raise `EnvironmentFailure` as soon as something serves a node's port although the node's command has ended.
+async def watch_ports(environment: Environment) -> None:
+    """Raise `EnvironmentFailure` if a process listens on a node's port after the node's command has exited.
 
-    No fault would reach it, or it is not the node at all.
+    Faults would not reach that process, and it may not be the node at all. It must be seen in two consecutive polls.
     """
     suspected: set[Node] = set()
     while True:
         serving = await environment.on_all(environment.nodes, environment.unattended)
         for node in [node for node, listeners in serving.items() if listeners and node in suspected]:
-            raise EnvironmentFailure(await _escape(environment, node, ", ".join(map(str, serving[node]))))
+            raise EnvironmentFailure(
+                await _describe_stray_listener(environment, node, ", ".join(map(str, serving[node])))
+            )
         suspected = {node for node, listeners in serving.items() if listeners}
         await environment.sleep(_POLL_S)
 
 
-async def _escape(environment: Environment, node: Node, listeners: str) -> str:
+async def _describe_stray_listener(environment: Environment, node: Node, listeners: str) -> str:
+    """Return the error message for a port that is still in use after the node's command has exited."""
     *_, last = await environment.endings(node)
     port = environment.location(node).port
     if last.code == 0:
-        return f"the command of {node} has ended, but {listeners} goes on to serve port {port}: {FOREGROUND}"
-    words = short(await environment.last_words(node) or "nothing", 500)
-    how = f"was ended by {last.signal}" if last.signal else f"ended with exit code {last.code}"
-    return f"{node} {how}, and last printed: {words}; port {port} is taken by {listeners}"
+        return (
+            f"the command of {node} has ended, but {listeners} is still serving port {port}: {MUST_STAY_IN_FOREGROUND}"
+        )
+    last_line = short(await environment.last_words(node) or "nothing", 500)
+    outcome = f"was ended by {last.signal}" if last.signal else f"ended with exit code {last.code}"
+    return f"{node} {outcome}, and last printed: {last_line}; port {port} is taken by {listeners}"
 
 
-async def killed_by_others(environment: Environment) -> str | None:
-    """Return which nodes were ended by a signal that somebody else has sent; None if none was."""
+async def describe_external_kills(environment: Environment) -> str | None:
+    """Describe the nodes that were killed by a signal from outside the harness. Return None if there are none."""
     endings = await environment.on_all(environment.nodes, environment.endings)
-    signals = {node: one.signal for node, ended in endings.items() for one in ended if one.is_foreign}
+    signals = {
+        node: ending.signal for node, node_endings in endings.items() for ending in node_endings if ending.is_foreign
+    }
     if not signals:
         return None
-    told = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
-    return f"{told}, which the harness did not send: perhaps the machine ran out of memory"
+    description = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
+    return f"{description}, which the harness did not send: perhaps the machine ran out of memory"
 
 
 def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ()) -> bool:
-    """Return whether a cluster that has served has not done so for a while, although clients have tried."""
+    """Return whether the cluster has answered before, but recent operations have only failed.
+
+    Operations whose names are in `ignored` do not count.
+    """
     has_failed = False
     for event in reversed(events):
         if event.f in ignored:
             continue
         if is_answer(event):
-            return has_failed and now_ns - event.time > _SILENCE_NS
+            return has_failed and now_ns - event.time > _DOWN_AFTER_NS
         has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
     return False
 
 
-def served_before(events: Sequence[Event]) -> bool:
+def has_served_before_faults(events: Sequence[Event]) -> bool:
     """Return whether any client got an answer before the first fault."""
-    first = next((event.time for event in events if event.process == NEMESIS), None)
-    return any(is_answer(event) and (first is None or event.time < first) for event in events)
+    first_fault_ns = next((event.time for event in events if event.process == NEMESIS), None)
+    return any(is_answer(event) and (first_fault_ns is None or event.time < first_fault_ns) for event in events)
 
 
-def never_served(events: Sequence[Event]) -> Event | None:
-    """Return a failure of a kind of operation that was never answered, and failed often before the first fault."""
+def find_never_answered(events: Sequence[Event]) -> Event | None:
+    """Return a failed completion of an operation type that never succeeded and often failed before the first fault."""
     answered = {event.f for event in events if is_answer(event)}
-    calm = takewhile(lambda event: event.process != NEMESIS, events)
-    failed = [event for event in calm if event.type != "invoke" and event.f not in answered]
+    before_faults = takewhile(lambda event: event.process != NEMESIS, events)
+    failed = [event for event in before_faults if event.type != "invoke" and event.f not in answered]
     counts = Counter(event.f for event in failed)
-    return next((event for event in reversed(failed) if counts[event.f] >= _ENOUGH_FAILURES), None)
+    return next((event for event in reversed(failed) if counts[event.f] >= _MIN_FAILURES), None)

@@ -1,9 +1,9 @@
-"""Replays: which test a replay runs, where two runs first differ, and how often a failure reproduced.
+"""Build the test for a replay, find where two runs first differ, and count how often a failure reproduces.
 
-The simulator repeats a run from its definition, so the digest must be equal. On real nodes timing is never the same
-twice: there the recorded schedule of faults is injected again, any number of times.
+The simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes is never the
+same twice, so there the recorded fault schedule is injected again, as many times as requested.
 
-Not responsible for running tests, or for output (`harness.commands.replay`).
+`harness.commands.replay` runs the tests and prints the output.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from splitbrain.harness.confidence import upper_bound
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.run.artefact import Artefact, failure_of
+from splitbrain.harness.run.artefact import Artefact, first_signature
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import HISTORY
@@ -32,30 +32,30 @@ GOOD, BAD, CANNOT_TELL = 0, 1, 125
 """The exit codes that `git bisect run` understands."""
 
 _CONFIDENCE = 0.95
-_LONGEST_LINE = 1 << 20
+_MAX_LINE_BYTES = 1 << 20
 
 
-def repeats(artefact: Artefact, environment: str) -> bool:
-    """Return whether a replay there is the recorded run itself, not another run with the same faults."""
+def is_exact_replay(artefact: Artefact, environment: str) -> bool:
+    """Return whether a replay in that environment repeats the run exactly, not just its faults."""
     return environment == artefact.definition.environment == SimEnvironment.name
 
 
-def definition_of(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
-    """Return the test that replay `number` runs, counted from 0.
+def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
+    """Return the test for replay `number`, counted from 0.
 
-    In the simulator replays differ by their seeds: the first has the recorded one, the others those that follow it.
-    With `aim_anew`, a fault that was aimed at the leader hits the current leader, not the node that led then.
+    In the simulator, replay `number` uses the recorded seed plus `number`. With `aim_anew`, a fault that targeted the
+    leader hits the current leader instead of the recorded node.
     """
     seed = artefact.seed + (number if environment == SimEnvironment.name else 0)
     test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
-    if repeats(artefact, environment):
+    if is_exact_replay(artefact, environment):
         return test
     schedule = tuple(
         msgspec.structs.replace(window, resolved=None if aim_anew else window.resolved) for window in artefact.schedule
     )
     if environment != test.environment:
-        elsewhere = {name: option.default for name, option in OPTIONS.items() if option.environments}
-        test = msgspec.structs.replace(test, environment=environment, **elsewhere)
+        defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
+        test = msgspec.structs.replace(test, environment=environment, **defaults)
     return with_schedule(test, schedule)
 
 
@@ -63,9 +63,9 @@ def definition_of(artefact: Artefact, environment: str, number: int, aim_anew: b
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """The first difference between two files: a line, counted from 0, which in a history is the index of an event.
+    """The first line at which two files differ. `index` counts from 0, so in a history it is the event's index.
 
-    A line is None where its file has ended.
+    `recorded` or `replayed` is None if that file ended earlier.
     """
 
     file: str
@@ -86,8 +86,8 @@ def first_difference(recorded: Path, replayed: Path) -> Difference | None:
     """
     names = [HISTORY, *sorted(str(file.relative_to(recorded)) for file in recorded.glob("*/trace.jsonl"))]
     for name in names:
-        if _is_there(recorded / name) and (found := _difference(recorded / name, replayed / name, name)):
-            return found
+        if _is_regular_file(recorded / name) and (difference := _compare_files(recorded / name, replayed / name, name)):
+            return difference
     return None
 
 
@@ -97,28 +97,28 @@ def have_same_history(recorded: Path, replayed: Path) -> bool:
     The nemesis is left out, since the evidence of its faults is measured differently from version to version.
     """
     histories = recorded / HISTORY, replayed / HISTORY
-    if not all(map(_is_there, histories)):
+    if not all(map(_is_regular_file, histories)):
         return False
     with histories[0].open("rb") as old, histories[1].open("rb") as new:
-        return all(was == now for was, now in zip_longest(_client_lines(old), _client_lines(new)))
+        return all(old_line == new_line for old_line, new_line in zip_longest(_client_lines(old), _client_lines(new)))
 
 
 def _client_lines(file: BinaryIO) -> Iterator[bytes]:
     """Iterate over the events of clients, without their indexes, which count those of the nemesis as well."""
-    return (line.partition(b",")[2] for line in _lines(file) if b'"process":"nemesis"' not in line)
+    return (line.partition(b",")[2] for line in _read_lines(file) if b'"process":"nemesis"' not in line)
 
 
-def _difference(recorded: Path, replayed: Path, name: str) -> Difference | None:
-    if not _is_there(replayed):
+def _compare_files(recorded: Path, replayed: Path, name: str) -> Difference | None:
+    if not _is_regular_file(replayed):
         return Difference(name, 0, None, None)
     with recorded.open("rb") as old, replayed.open("rb") as new:
-        for index, (was, now) in enumerate(zip_longest(_lines(old), _lines(new))):
-            if was != now:
-                return Difference(name, index, _text(was), _text(now))
+        for index, (old_line, new_line) in enumerate(zip_longest(_read_lines(old), _read_lines(new))):
+            if old_line != new_line:
+                return Difference(name, index, _format_line(old_line), _format_line(new_line))
     return None
 
 
-def _is_there(path: Path) -> bool:
+def _is_regular_file(path: Path) -> bool:
     try:
         require_file(path)
     except BadRecord:
@@ -126,12 +126,12 @@ def _is_there(path: Path) -> bool:
     return True
 
 
-def _lines(file: BinaryIO) -> Iterator[bytes]:
-    """Iterate over the lines; a very long one comes in pieces."""
-    return iter(lambda: file.readline(_LONGEST_LINE), b"")
+def _read_lines(file: BinaryIO) -> Iterator[bytes]:
+    """Iterate over the lines of a file, splitting any line that is longer than `_MAX_LINE_BYTES`."""
+    return iter(lambda: file.readline(_MAX_LINE_BYTES), b"")
 
 
-def _text(line: bytes | None) -> str | None:
+def _format_line(line: bytes | None) -> str | None:
     return None if line is None else short(line.decode(errors="replace").rstrip("\n"), 2000)
 
 
@@ -139,11 +139,10 @@ def _text(line: bytes | None) -> str | None:
 
 
 class Tally(msgspec.Struct, frozen=True):
-    """How many of the conclusive replays failed like `failure`, and what that says about the failure rate.
+    """How many conclusive replays failed with the signature `failure`, and the resulting failure rate.
 
-    `other` failed differently; if there is no `failure` to compare with, every failure counts as the same. `low` and
-    `high` bound the exact 95 % confidence interval (Clopper and Pearson, 1934). Inconclusive replays count as `unknown`
-    only.
+    `other` counts replays that failed differently. If `failure` is None, every failure matches. `low` and `high` bound
+    the exact 95 % confidence interval (Clopper and Pearson, 1934). Inconclusive replays are counted only in `unknown`.
     """
 
     failure: Signature | None
@@ -164,24 +163,24 @@ class Tally(msgspec.Struct, frozen=True):
         return f"{self.failed} of {self.conclusive} replays failed{how}{others}{unknown}: {rate}"
 
 
-def tally(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
-    """Return the tally of these replays of a run that failed like `failure`."""
+def tally_replays(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
+    """Count the outcomes of the replays of a run whose signature was `failure`."""
     invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
     same = [find_recurrence(failure, results) is not None for results in invalid]
     conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
-    low, high = interval(sum(same), conclusive)
+    low, high = confidence_interval(sum(same), conclusive)
     return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
 
 
 def find_recurrence(
     recorded: Signature | None, results: Results, same_shape: bool = False, may_be_legacy: bool = True
 ) -> Signature | None:
-    """Return the signature of a violation of the recorded rule, if there is one. If none was recorded, any counts.
+    """Return the signature of a violation of the recorded rule, or None. Without a recorded one, any violation matches.
 
-    If the recorded signature `may_be_legacy`, it also stands for the first violation of its check.
+    With `may_be_legacy`, the recorded signature also matches if it equals the legacy signature of its check.
     """
     if recorded is None:
-        return failure_of(results)
+        return first_signature(results)
     name = recorded.checker
     if (check := results.failed_checks.get(name)) is None:
         return None
@@ -193,7 +192,7 @@ def find_recurrence(
     return next(filter(is_same, all_signatures(name, check)), first)
 
 
-def interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:
+def confidence_interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:
     """Return the exact two-sided confidence interval of the failure rate, given `failed` of `runs`."""
     if runs == 0:
         return 0.0, 1.0

@@ -1,7 +1,7 @@
-"""Stalls: periods in which no fault was in force, and clients still got nothing done.
+"""Detect stalls: periods in which no fault was active, but client operations kept failing.
 
-The final phase misses a cluster that was stuck until the next fault freed it. Reads and updates are looked at
-separately, because a leader that commits nothing may go on serving reads.
+The final phase cannot detect a cluster that was stuck until the next fault freed it. Reads and updates are examined
+separately, because a leader that commits nothing may still serve reads.
 """
 
 from __future__ import annotations
@@ -17,15 +17,17 @@ from splitbrain.harness.nemesis.record import recorded_faults
 from splitbrain.harness.systems.cas_objects import CONTENDED
 from splitbrain.harness.systems.client import is_answer
 
-_LONGEST_GAP_NS = 1_500_000_000
-"""No more than this counts between two failures: nobody may have tried, or the harness itself stood still."""
+_MAX_COUNTED_GAP_NS = 1_500_000_000
+"""The most that a gap between two failures adds to a stall. Clients may have been idle, or the harness suspended."""
 
-_EXCUSES = (CONTENDED, "session_expired", "unreachable")
-"""The first two errors come from the state machine, so the log moves. The last is from nodes that are starting."""
+_NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
+"""Error codes that end a stall. The first two come from the state machine, so the log is advancing. The last comes from
+nodes that are starting.
+"""
 
 
 class Stall(msgspec.Struct, frozen=True):
-    """So many operations of one kind, "read" or "update", failed in a row. `error` is that of the last."""
+    """`count` consecutive failures of one kind of operation, "read" or "update". `error` is that of the last."""
 
     kind: str
     begin_ns: int
@@ -34,21 +36,21 @@ class Stall(msgspec.Struct, frozen=True):
     error: str
 
 
-def first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
-    """Return the first `limit_s` without a fault in which all updates failed, or all reads; None if there are none."""
+def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
+    """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None."""
     completions = [event for event in events if event.process != NEMESIS and event.type != "invoke"]
     times = [event.time for event in completions]
     for begin_ns, end_ns in _quiet_periods(events):
         quiet = completions[bisect_left(times, begin_ns) : bisect_left(times, end_ns)]
         for kind in ("update", "read"):
-            alike = [event for event in quiet if (event.f in reads) == (kind == "read")]
-            if failed := _failures_in_a_row(alike, limit_s):
+            same_kind = [event for event in quiet if (event.f in reads) == (kind == "read")]
+            if failed := _find_failure_streak(same_kind, limit_s):
                 return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error))
     return None
 
 
 def _quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
-    """Yield the periods from the end of the last fault in force to the beginning of the next one."""
+    """Yield the start and end of each period after the first fault in which no fault is active."""
     healed_ns: float | None = None
     for fault in recorded_faults(events):
         if healed_ns is not None and healed_ns < fault.start.invoked_ns:
@@ -58,15 +60,16 @@ def _quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
         yield healed_ns, math.inf
 
 
-def _failures_in_a_row(completions: Sequence[Event], limit_s: float) -> list[Event]:
+def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[Event]:
+    """Return the first sequence of consecutive failures that spans `limit_s`, or an empty list."""
     failed: list[Event] = []
-    tried_ns = 0
+    streak_ns = 0
     for event in completions:
-        if is_answer(event) or str(event.error).endswith(_EXCUSES):
-            failed, tried_ns = [], 0
+        if is_answer(event) or str(event.error).endswith(_NON_STALL_ERRORS):
+            failed, streak_ns = [], 0
             continue
-        tried_ns += min(event.time - failed[-1].time, _LONGEST_GAP_NS) if failed else 0
+        streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS) if failed else 0
         failed.append(event)
-        if tried_ns >= limit_s * 1e9:
+        if streak_ns >= limit_s * 1e9:
             return failed
     return []

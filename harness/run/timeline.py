@@ -1,6 +1,6 @@
-"""The timeline of a failing run: faults, what the nodes did, and the operations that matter, in one list.
+"""Build the timeline of a failing run: faults, node events and the relevant operations, in one list.
 
-It is made from the files of the run, which may come from anywhere. Times are those of the history.
+It is read from the run's files, which are untrusted. Times are those of the history.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ import msgspec
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.saved_run import SavedResults, SavedTest, converted, read_results, read_test
+from splitbrain.harness.catalogue.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.untrusted_files import LARGEST, BadRecord, Integer, node_files, require_file
 
-_MOST_OPERATIONS = 24
-_MOST_CONTEXT = 20
-"""How many of the last faults and events of nodes are shown."""
+_MAX_OPERATIONS = 24
+_MAX_CONTEXT_ENTRIES = 20
+"""How many of the latest fault and node events are shown."""
 
 _SMALL_HISTORY_BYTES = 1 << 20
-_LONGEST_RECORD = 1 << 16
+_MAX_TRACE_LINE_BYTES = 1 << 16
 
 Kind = Literal["fault", "heal", "node", "operation", "violation", "omitted"]
 
 
-class Moment(msgspec.Struct, frozen=True):
-    """A line of a timeline. An operation stands at its call; `is_evidence` marks what proves the violation."""
+class TimelineEntry(msgspec.Struct, frozen=True):
+    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation."""
 
     time_s: float
     kind: Kind
@@ -47,23 +47,23 @@ class Moment(msgspec.Struct, frozen=True):
         return f"{'*' if self.is_evidence else ' '} {self.time_s:8.3f} s  {self.kind:<9}  {self.text}"
 
 
-def timeline(run: Path, signature: Signature | None = None) -> list[Moment]:
-    """Return what led to the violation with that signature, by default the first; nothing if there is none."""
+def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntry]:
+    """Return the events that led to the violation with that signature, by default the first. Empty if there is none."""
     results, check = read_results(run), signature.checker if signature else None
-    if results is None or (violation := _violation(results.focused_on(signature), check)) is None:
+    if results is None or (violation := _find_violation(results.with_failure_first(signature), check)) is None:
         return []
-    verdict = _verdict(violation, results.origin)
-    end_s = math.inf if verdict is None else verdict.time_s
-    operations = [one for one in _operations(run, violation.window) if one.time_s <= end_s]
-    moments = sorted([*_context(run, results, end_s), *operations], key=lambda moment: moment.time_s)
-    return [*moments, verdict] if verdict else moments
+    violation_entry = _violation_entry(violation, results.origin)
+    end_s = math.inf if violation_entry is None else violation_entry.time_s
+    operations = [entry for entry in _operation_entries(run, violation.window) if entry.time_s <= end_s]
+    entries = sorted([*_context_entries(run, results, end_s), *operations], key=lambda entry: entry.time_s)
+    return [*entries, violation_entry] if violation_entry else entries
 
 
 def violation_s(results: SavedResults, check: str) -> float | None:
-    """Return when the violation of that check had shown; None if it has no time, like a cluster that stands still."""
-    violation = _violation(results, check)
-    verdict = violation and _verdict(violation, results.origin)
-    return verdict.time_s if verdict else None
+    """Return the time of that check's violation, or None if it has no time, as with a failure to recover."""
+    violation = _find_violation(results, check)
+    entry = violation and _violation_entry(violation, results.origin)
+    return entry.time_s if entry else None
 
 
 def _seconds(time_ns: float) -> float:
@@ -86,7 +86,7 @@ class _Invariant(msgspec.Struct, frozen=True):
 
 
 class _Violation(msgspec.Struct, frozen=True):
-    """What any kind of violation may have."""
+    """The fields that a timeline needs, from any kind of violation."""
 
     rule: str = ""
     time_ns: Integer | None = None
@@ -94,55 +94,56 @@ class _Violation(msgspec.Struct, frozen=True):
     invariants: Sequence[_Invariant] = ()
 
 
-def _violation(results: SavedResults, check: str | None) -> _Violation | None:
-    for name, found in results.checks.items():
-        if found.verdict is Verdict.INVALID and check in (None, name):
-            return converted(found.violation, _Violation) or _Violation()
+def _find_violation(results: SavedResults, check: str | None) -> _Violation | None:
+    for name, saved_check in results.checks.items():
+        if saved_check.verdict is Verdict.INVALID and check in (None, name):
+            return convert_or_none(saved_check.violation, _Violation) or _Violation()
     return None
 
 
-def _verdict(violation: _Violation, origin: Origin | None) -> Moment | None:
+def _violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEntry | None:
+    """Return the entry for the violation itself, at the time of its latest evidence. None if it has no time."""
     if violation.invariants:
         first = violation.invariants[0]
-        records = (_record(cited.partition(" ")[2]) for cited in first.records)
+        records = (_parse_trace_event(cited.partition(" ")[2]) for cited in first.records)
         text, times_s = first.sentence, [record.time_s(origin) for record in records if record]
     else:
-        times_ns = [violation.time_ns, *(one.return_time or one.call_time for one in violation.window)]
+        times_ns = [violation.time_ns, *(op.return_time or op.call_time for op in violation.window)]
         text, times_s = violation.rule, [time_ns / 1e9 for time_ns in times_ns if time_ns is not None]
-    return Moment(max(times_s), "violation", short(text, 300), True) if times_s else None
+    return TimelineEntry(max(times_s), "violation", short(text, 300), True) if times_s else None
 
 
 # -- operations --------------------------------------------------------------------------------------------------------
 
 
-def _operations(run: Path, window: Sequence[_Call]) -> Iterator[Moment]:
-    """Yield the operations that contradict each other, and all others of a test that lists only a few."""
+def _operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineEntry]:
+    """Yield the operations of the counterexample, and all other operations if the test is a short script."""
     test = read_test(run)
-    evidence = {(one.process, one.call_time): one for one in window[-_MOST_OPERATIONS:]}
-    listed = {(one.process, one.call_time): one for one in _listed(run, test)}
-    for name, one in (listed | evidence).items():
-        if one.call_time is not None:
-            took = (
-                "no answer" if one.return_time is None else f"{_seconds(one.return_time - one.call_time) * 1e3:.1f} ms"
+    evidence = {(op.process, op.call_time): op for op in window[-_MAX_OPERATIONS:]}
+    scripted = {(op.process, op.call_time): op for op in _read_scripted_operations(run, test)}
+    for op_id, op in (scripted | evidence).items():
+        if op.call_time is not None:
+            latency = (
+                "no answer" if op.return_time is None else f"{_seconds(op.return_time - op.call_time) * 1e3:.1f} ms"
             )
-            text = f"{short(one.text)}  ({_first_asked(one.process, test)}{took})"
-            yield Moment(_seconds(one.call_time), "operation", text, name in evidence)
+            text = f"{short(op.text)}  ({_describe_first_node(op.process, test)}{latency})"
+            yield TimelineEntry(_seconds(op.call_time), "operation", text, op_id in evidence)
 
 
-def _listed(run: Path, test: SavedTest) -> list[_Call]:
-    if not isinstance(test.operations, list) or len(test.operations) > _MOST_OPERATIONS:
+def _read_scripted_operations(run: Path, test: SavedTest) -> list[_Call]:
+    """Return all operations of a test that scripts only a few; otherwise an empty list."""
+    if not isinstance(test.operations, list) or len(test.operations) > _MAX_OPERATIONS:
         return []
     with suppress(BadRecord, HistoryError, OSError):
         require_file(run / HISTORY)
         if (run / HISTORY).stat().st_size <= _SMALL_HISTORY_BYTES:
-            listed = islice(formats.read(run, truncated_tail="drop", keyed="no"), len(test.operations))
-            return [
-                _Call(str(one), one.process, one.call_time, one.return_time if one.returned else None) for one in listed
-            ]
+            ops = islice(formats.read(run, truncated_tail="drop", keyed="no"), len(test.operations))
+            return [_Call(str(op), op.process, op.call_time, op.return_time if op.returned else None) for op in ops]
     return []
 
 
-def _first_asked(process: Process, test: SavedTest) -> str:
+def _describe_first_node(process: Process, test: SavedTest) -> str:
+    """Return the text that names the node which this process contacts first, or an empty string if unknown."""
     if isinstance(process, int) and test.concurrency and isinstance(test.nodes, list) and test.nodes:
         return f"asks {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))} first, "
     return ""
@@ -151,28 +152,28 @@ def _first_asked(process: Process, test: SavedTest) -> str:
 # -- faults and nodes --------------------------------------------------------------------------------------------------
 
 
-def _context(run: Path, results: SavedResults, end_s: float) -> list[Moment]:
-    """Return the last faults and events of nodes up to `end_s`, and earlier faults that were still in force."""
-    spans = [*_faults(results), *((one, -math.inf) for one in _node_events(run, results.origin))]
+def _context_entries(run: Path, results: SavedResults, end_s: float) -> list[TimelineEntry]:
+    """Return the latest fault and node events up to `end_s`, and earlier faults that were still active."""
+    spans = [*_fault_entries(results), *((entry, -math.inf) for entry in _node_entries(run, results.origin))]
     spans = sorted((span for span in spans if span[0].time_s <= end_s), key=lambda span: span[0].time_s)
-    earlier, last = spans[:-_MOST_CONTEXT], [moment for moment, _ in spans[-_MOST_CONTEXT:]]
-    in_force = [moment for moment, until_s in earlier if until_s >= last[0].time_s][-_MOST_CONTEXT:]
-    if omitted := len(earlier) - len(in_force):
-        last.insert(0, Moment(last[0].time_s, "omitted", f"{omitted} events of faults and nodes until here"))
-    return [*in_force, *last]
+    earlier, last = spans[:-_MAX_CONTEXT_ENTRIES], [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
+    still_active = [entry for entry, until_s in earlier if until_s >= last[0].time_s][-_MAX_CONTEXT_ENTRIES:]
+    if omitted := len(earlier) - len(still_active):
+        last.insert(0, TimelineEntry(last[0].time_s, "omitted", f"{omitted} earlier fault and node events"))
+    return [*still_active, *last]
 
 
-def _faults(results: SavedResults) -> Iterator[tuple[Moment, float]]:
-    """Yield the beginning and the end of each fault, with the time until which the line matters."""
+def _fault_entries(results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
+    """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant."""
     for row in results.fault_rows:
         text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
-        yield Moment(row.begin, "fault", text), math.inf if row.end is None else row.end
+        yield TimelineEntry(row.begin, "fault", text), math.inf if row.end is None else row.end
         if row.end is not None:
-            yield Moment(row.end, "heal", f"{short(row.fault)} ends"), -math.inf
+            yield TimelineEntry(row.end, "heal", f"{short(row.fault)} ends"), -math.inf
 
 
-class _Record(msgspec.Struct, frozen=True):
-    """The part of a trace record that a timeline needs."""
+class _TraceEvent(msgspec.Struct, frozen=True):
+    """The fields of a trace event that a timeline needs."""
 
     node: str
     kind: str
@@ -205,30 +206,33 @@ class _Record(msgspec.Struct, frozen=True):
         return None
 
 
-def _record(line: str | bytes) -> _Record | None:
+def _parse_trace_event(line: str | bytes) -> _TraceEvent | None:
     try:
-        return msgspec.json.decode(line, type=_Record)
+        return msgspec.json.decode(line, type=_TraceEvent)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         return None
 
 
-def _rare_records(trace: Path) -> Iterator[_Record]:
+def _read_notable_events(trace: Path) -> Iterator[_TraceEvent]:
+    """Yield the elections, truncations, boots, snapshot installations and configuration changes in a trace."""
     is_rare = re.compile(rb'"kind": ?"(?:become_leader|truncate|boot|snapshot_install|config)"').search
     with suppress(OSError), trace.open("rb") as file:
-        lines = iter(lambda: file.readline(_LONGEST_RECORD), b"")
-        yield from filter(None, map(_record, filter(is_rare, lines)))
+        lines = iter(lambda: file.readline(_MAX_TRACE_LINE_BYTES), b"")
+        yield from filter(None, map(_parse_trace_event, filter(is_rare, lines)))
 
 
-def _node_events(run: Path, origin: Origin | None) -> Iterator[Moment]:
+def _node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
     for trace in node_files(run, "trace.jsonl"):
-        for place, record in enumerate(_rare_records(trace)):
+        for index, record in enumerate(_read_notable_events(trace)):
             if origin and record.clock not in (None, origin.clock):
                 break  # another machine's times say nothing about the order
-            if (place or record.kind != "boot") and (text := record.text()):
-                yield Moment(record.time_s(origin), "node", short(f"{record.node} {text}"))
+            if (index or record.kind != "boot") and (text := record.text()):
+                yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"))
 
 
 def first_leader(run: Path) -> str | None:
     """Return the node that won the first election of a simulated run."""
-    records = (record for trace in node_files(run, "trace.jsonl") for record in _rare_records(trace))
-    return min(((one.time_ns, one.node) for one in records if one.kind == "become_leader"), default=(0, None))[1]
+    records = (record for trace in node_files(run, "trace.jsonl") for record in _read_notable_events(trace))
+    return min(
+        ((record.time_ns, record.node) for record in records if record.kind == "become_leader"), default=(0, None)
+    )[1]

@@ -1,7 +1,7 @@
-"""What made a check fail, as data: the `violation` of a check in `results.json`.
+"""The structured form of a failure: the `violation` of a check in `results.json`.
 
-Each kind has a `rule` and perhaps a `shape`, of which signatures consist. Baselines keep these, so they never change;
-sentences may. A `legacy_rule` is the rule that earlier releases gave the same violation.
+Each kind has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so they must never
+change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same violation.
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
 from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import Stall
-from splitbrain.harness.signature import Identity, without_details
+from splitbrain.harness.signature import Identity
 from splitbrain.harness.systems.base import Problem
 
-MOST_KEYS = 100
-_KEYS_NAMED = 5
+MAX_STORED_KEYS = 100
+_MAX_PRINTED_KEYS = 5
 _UNCAUGHT_EXCEPTION = 1
 """The exit code of Python after an exception that nothing caught."""
 
@@ -42,10 +43,11 @@ class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", ta
     invariants: Sequence[BrokenInvariant]
 
 
-class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
-    """A cluster that did not serve everybody within `limit_s`, with at most `MOST_KEYS` of the unserved keys.
+class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
+    """The cluster did not serve all keys within `limit_s`. At most `MAX_STORED_KEYS` of the unserved keys are stored.
 
-    `problem` is why it was not healthy, `lasting` names faults that were still in force. A stall has a `time_ns`.
+    `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only a stall has
+    a `time_ns`.
     """
 
     sentence: str
@@ -58,28 +60,31 @@ class Standstill(Identity, frozen=True, kw_only=True, tag="standstill", tag_fiel
     legacy_rule: str | None = None
 
 
-class Told(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
-    """A violation that only a sentence explains: a crash, or one from a workload of the user's own."""
+class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
+    """A violation that is described only by its reason: a node crash, or the failure of a custom check."""
 
     time_ns: int | None = None
     legacy_rule: str | None = None
 
 
-AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | Standstill | Told
+AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
 
 
-def broken_invariants(found: Sequence[InvariantViolation]) -> BrokenInvariants:
-    """Return the invariants that were violated, of which there is at least one."""
-    broken = [BrokenInvariant(*one.property.value, one.rule, one.sentence, one.events) for one in found]
+def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvariants:
+    """Convert a non-empty list of invariant violations to the stored form."""
+    broken = [
+        BrokenInvariant(*violation.property.value, violation.rule, violation.sentence, violation.events)
+        for violation in violations
+    ]
     return BrokenInvariants(rule=broken[0].rule, invariants=broken)
 
 
-def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
-    """Return that the cluster was not healthy in time. `last` is what came before: a fault that was healed, say."""
-    rule, joined = f"liveness the cluster was not healthy s after the last {last}", Problem.joined([problem])
-    return _standstill(
+def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
+    """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
+    rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.joined([problem])
+    return _liveness_violation(
         f"{rule} {joined.rule}",
-        f"the cluster did not recover. {limit_s:g} s after the last {last} it was not healthy: {problem}.",
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event} it was not healthy: {problem}.",
         keys,
         limit_s,
         problem=str(problem),  # a `Problem` cannot be encoded
@@ -87,47 +92,48 @@ def unhealthy(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> S
     )
 
 
-def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last: str) -> list[Standstill]:
-    """Return `unhealthy` once for each way in which nodes ended, or as it is if none did.
+def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> list[LivenessViolation]:
+    """Return one `unhealthy_violation` for each distinct way in which nodes exited, or a single one if none did.
 
-    The rule then leaves out what else is wrong with the cluster, since that depends on which and how many nodes ended.
+    If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
     """
-    failure = unhealthy(problem, keys, limit_s, last)
+    failure = unhealthy_violation(problem, keys, limit_s, last_event)
     rules = {_exit_rule(ending) for ending in Problem.joined([problem]).endings}
     return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 
 def _exit_rule(ending: Ending) -> str:
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
-    return f"a node {how}{_exception(ending)}"
+    return f"a node {how}{_exception_suffix(ending)}"
 
 
-def _exception(ending: Ending) -> str:
-    """Return the class of the exception that a node's last log line names, after a space; empty if it names none."""
+def _exception_suffix(ending: Ending) -> str:
+    """Return a space and the exception class named in the node's last log line, or an empty string."""
     match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
     return f" {match[0]}" if match else ""
 
 
-def unserved(keys: Sequence[Key], limit_s: float, last: str) -> Standstill:
-    """Return that a healthy cluster did not serve these keys in time."""
-    names = ", ".join(map(str, keys[:_KEYS_NAMED]))
-    more = f" (and {len(keys) - _KEYS_NAMED} more)" if len(keys) > _KEYS_NAMED else ""
-    rule = f"liveness keys were not served s after the last {last}"
-    return _standstill(
+def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
+    """Return the violation for a healthy cluster that did not serve these keys in time."""
+    names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
+    more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
+    rule = f"liveness keys were not served s after the last {last_event}"
+    return _liveness_violation(
         rule,
-        f"the cluster did not recover. {limit_s:g} s after the last {last} {_count(keys)} not served: {names}{more}.",
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
+        f"{_key_count_phrase(keys)} not served: {names}{more}.",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),
     )
 
 
-def unserved_meanwhile(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> Standstill:
-    """Return that keys were not served while only lasting faults were in force."""
+def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:
+    """Return the violation for keys that were not served while only lasting faults were active."""
     names = " and ".join(lasting)
-    return _standstill(
+    return _liveness_violation(
         f"liveness keys were not served within s while only {names} was in force",
-        f"the cluster did not serve everybody. While only {names} was in force, {_count(keys)} not served for "
+        f"the cluster did not serve every key. While only {names} was active, {_key_count_phrase(keys)} not served for "
         f"{limit_s:g} s.",
         keys,
         limit_s,
@@ -135,34 +141,37 @@ def unserved_meanwhile(keys: Sequence[Key], limit_s: float, lasting: Sequence[st
     )
 
 
-def stalled(stall: Stall, limit_s: float) -> Standstill:
-    """Return that clients failed for too long between two faults, or after the last."""
-    found = _standstill(
+def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
+    """Return the violation for a stall between two faults, or after the last fault."""
+    violation = _liveness_violation(
         f"liveness no {stall.kind} succeeded while no fault was in force",
-        f"the cluster stalled. No fault was in force from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
+        f"the cluster stalled. No fault was active from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
         f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
         (),
         limit_s,
     )
-    return msgspec.structs.replace(found, time_ns=stall.end_ns)
+    return msgspec.structs.replace(violation, time_ns=stall.end_ns)
 
 
-def crashed(crash: Exit) -> Told:
-    """Return that a node of the built-in Raft exited by itself.
+def crash_violation(crash: Exit) -> DescribedViolation:
+    """Return the violation for a node that exited on its own.
 
-    The rule has the exit code, unless that is the usual one, and of the last log line only the class of an exception.
+    The rule includes the exit code, unless it is that of an uncaught exception. From the last log line it includes only
+    the exception class.
     """
     rule, ending = "a node exited by itself", crash.ending
     code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
     legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
-    return Told(f"{rule}{code}{_exception(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule)
+    return DescribedViolation(
+        f"{rule}{code}{_exception_suffix(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
+    )
 
 
-def _count(keys: Sequence[Key]) -> str:
+def _key_count_phrase(keys: Sequence[Key]) -> str:
     return "1 key was" if len(keys) == 1 else f"{len(keys)} keys were"
 
 
-def _standstill(
+def _liveness_violation(
     rule: str,
     sentence: str,
     keys: Sequence[Key],
@@ -170,13 +179,13 @@ def _standstill(
     problem: str | None = None,
     lasting: Sequence[str] = (),
     legacy_rule: str | None = None,
-) -> Standstill:
-    return Standstill(
+) -> LivenessViolation:
+    return LivenessViolation(
         rule=rule.strip(),
         sentence=sentence,
         limit_s=limit_s,
         problem=problem,
-        unserved=keys[:MOST_KEYS],
+        unserved=keys[:MAX_STORED_KEYS],
         unserved_count=len(keys),
         lasting=lasting,
         legacy_rule=legacy_rule,

@@ -1,4 +1,4 @@
-"""A worker: carries out the operations of one client thread, with a new client for each process."""
+"""A worker executes the operations of one client thread, with a new client for each logical process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from splitbrain.harness.systems.client import Client, Definite
 
 
 class Worker:
-    """The client of one thread, opened before an operation that needs it, and discarded after an `info`."""
+    """Owns one thread's client, which is opened on demand and discarded after an indeterminate operation."""
 
     def __init__(
         self, new_client: Callable[[], Client], carry_out: Callable[[Client, Event], Awaitable[Completion]]
@@ -18,10 +18,10 @@ class Worker:
         self._new_client = new_client
         self._carry_out = carry_out
         self._client: Client | None = None
-        self._problem = ""
+        self._open_error = ""
 
     async def prepare(self) -> None:
-        """Open a client unless there is one. This may take long, so it is no part of an operation."""
+        """Open a client if none is open. This can be slow, so it is not counted as part of an operation."""
         if self._client is not None and getattr(self._client, "is_open", True):
             return
         self.close()
@@ -30,15 +30,15 @@ class Worker:
             await client.open()
         except Definite as error:
             client.close()
-            self._problem = f"no client: {error}"
+            self._open_error = f"no client: {error}"
         else:
             self._client = client
 
     async def handle(self, operation: Event) -> Completion:
         """Carry out the operation and return its completion: `fail` if no client could be opened."""
-        if self._client is None and not self._problem:
+        if self._client is None and not self._open_error:
             await self.prepare()
-        problem, self._problem = self._problem, ""
+        problem, self._open_error = self._open_error, ""
         if self._client is None:
             return Completion("fail", error=problem)
         completion = await self._carry_out(self._client, operation)

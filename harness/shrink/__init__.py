@@ -1,7 +1,8 @@
-"""Shrinking: from a failing run to a small simulated test that breaks the same rule.
+"""Shrink a failing run to a small simulated test that violates the same rule.
 
-    artefact -> search -> candidates (sketches, edits) -> simulators -> attempt -> the smallest failure -> summary
+    original_run -> search -> candidates, edits -> worker_pool -> attempt -> summary
 
-`search` decides what to try next. `sketches` makes up short tests from the recorded faults, and `edits` makes a failing
-test smaller; both are pure. `attempt` runs and judges one candidate, and `simulators` many, within the budget.
+`search` decides what to try next. `candidates` generates short tests from the recorded faults, and `edits` makes a
+failing test smaller; both are pure. `attempt` runs and checks one candidate, and `worker_pool` runs attempts in
+parallel within the CPU budget.
 """

@@ -1,7 +1,7 @@
-"""Sketches: short tests on few nodes, made up from the faults of a failing one. Pure.
+"""Generate short random tests on few nodes from the faults of a failing test. This module does no I/O.
 
-Most bugs need one or two faults, and a sketch costs a fiftieth of a recorded run. So trying many of them usually ends
-sooner than taking that run apart, and it does not get stuck where every fault seems to be needed.
+Most bugs need only one or two faults, and such a candidate costs about a fiftieth of a recorded run. Trying many of
+them is therefore usually faster than reducing that run, and does not get stuck where every fault seems necessary.
 """
 
 from __future__ import annotations
@@ -15,34 +15,34 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.events import COMMON
 from splitbrain.harness.nemesis.targets import LEADER_WORDS
-from splitbrain.harness.shrink.edits import MS, aimed_anew, is_closing, limit_ns, rebuilt
+from splitbrain.harness.shrink.edits import MS, clear_targets, is_closing, limit_ns, with_faults
 from splitbrain.harness.test import Test, node_names
 
-LEAST_NODES = 3
-"""Two would often do, but then any fault costs the majority, and the story is harder to believe."""
+MIN_NODES = 3
+"""Two nodes would often suffice, but then any fault removes the majority, which makes the example less convincing."""
 
 _FIRST_FAULT_NS = 100 * MS
-_PLAIN = 20
-"""So many come first that have at most one fault, three nodes, and the recorded settings."""
+_SIMPLE_CANDIDATES = 20
+"""This many candidates come first that have at most one fault, three nodes, and the recorded settings."""
 
-_SOONER = {"snapshot-entries": (2, 4), "segment-bytes": (200, 400)}
-"""Settings with which a few operations reach what otherwise takes hundreds."""
+_LOW_THRESHOLDS = {"snapshot-entries": (2, 4), "segment-bytes": (200, 400)}
+"""Settings with which a few operations trigger behaviour that otherwise takes hundreds."""
 
 
-def sketch(test: Test, at_ns: int | None, number: int, random: Random) -> Test:
-    """Return sketch `number` of a test whose violation showed at that time. Later ones are larger."""
-    is_plain = number < _PLAIN
+def generate_candidate(test: Test, at_ns: int | None, number: int, random: Random) -> Test:
+    """Return candidate `number` for a test whose violation occurred at `at_ns`. Later candidates are larger."""
+    is_simple = number < _SIMPLE_CANDIDATES
     at_ns = limit_ns(test) if at_ns is None else min(at_ns, limit_ns(test))
-    lasting = [one for one in test.schedule or () if one.lasting]
-    passing = [one for one in test.schedule or () if not one.lasting and one.begin_ns <= at_ns]
-    if number < 2 or not passing:
+    lasting = [fault for fault in test.schedule or () if fault.lasting]
+    transient = [fault for fault in test.schedule or () if not fault.lasting and fault.begin_ns <= at_ns]
+    if number < 2 or not transient:
         windows, end_ns = [], 1000 * MS
-    elif is_plain or random.random() < 0.5:
-        windows = list(_arranged(passing, 1 if is_plain else random.choice((1, 2, 2, 3, 3)), random))
-        end_ns = max(one.end_ns or 0 for one in windows) + random.choice((300, 1000)) * MS
+    elif is_simple or random.random() < 0.5:
+        windows = list(_sample_faults(transient, 1 if is_simple else random.choice((1, 2, 2, 3, 3)), random))
+        end_ns = max(fault.end_ns or 0 for fault in windows) + random.choice((300, 1000)) * MS
     else:
-        windows, end_ns = _excerpt(passing, at_ns, random)
-    nodes = min(len(test.nodes), LEAST_NODES if is_plain else random.choice((3, 3, 3, 3, 4, 4, 5)))
+        windows, end_ns = _excerpt_faults(transient, at_ns, random)
+    nodes = min(len(test.nodes), MIN_NODES if is_simple else random.choice((3, 3, 3, 3, 4, 4, 5)))
     small = replace(
         test,
         seed=random.randrange(1, 100_000),
@@ -51,23 +51,25 @@ def sketch(test: Test, at_ns: int | None, number: int, random: Random) -> Test:
         time_limit_s=end_ns / 1e9,
         concurrency=random.choice((2 * nodes, max(2 * nodes, test.concurrency))),
         rate=min(test.rate, random.choice((10.0, 30.0, 30.0, 100.0))) if windows else min(test.rate, 200.0),
-        tuning=test.tuning if is_plain else _sooner(test.tuning, random),
+        tuning=test.tuning if is_simple else _lower_thresholds(test.tuning, random),
     )
-    if at_ns == limit_ns(test) and random.random() < 0.5:  # it showed at the very end
-        windows += [replace(one, begin_ns=end_ns) for one in test.schedule or () if is_closing(one, at_ns)]
-    return rebuilt(small, aimed_anew([*windows, *lasting]))
+    if at_ns == limit_ns(test) and random.random() < 0.5:  # the violation occurred at the very end
+        windows += [replace(fault, begin_ns=end_ns) for fault in test.schedule or () if is_closing(fault, at_ns)]
+    return with_faults(small, clear_targets([*windows, *lasting]))
 
 
-def _arranged(recorded: Sequence[FaultWindow], count: int, random: Random) -> Iterator[FaultWindow]:
-    """Yield so many of the faults at new times; most often those that came last, and those that unseat a leader."""
-    weights = [(5 if _unseats(one) else 1) / (len(recorded) - place + 3) for place, one in enumerate(recorded)]
-    chosen = random.choices(recorded, weights, k=count)
+def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) -> Iterator[FaultWindow]:
+    """Yield `count` random recorded faults at new times, preferring late faults and those that depose a leader."""
+    weights = [
+        (5 if _deposes_leader(fault) else 1) / (len(recorded) - index + 3) for index, fault in enumerate(recorded)
+    ]
+    sampled = random.choices(recorded, weights, k=count)
     if random.random() < 1 / 3:
-        chosen = chosen[:1] * count
-    if FAULTS[chosen[0].fault].is_triggered:  # it would wait in vain: nothing rare happens before the first fault
-        chosen[0] = replace(chosen[0], asked={**chosen[0].asked, "record": COMMON})
+        sampled = sampled[:1] * count
+    if FAULTS[sampled[0].fault].is_triggered:  # no rare trigger event can occur before the first fault
+        sampled[0] = replace(sampled[0], asked={**sampled[0].asked, "record": COMMON})
     begin_ns, free_ns = _FIRST_FAULT_NS, dict[str, int]()
-    for window in chosen:
+    for window in sampled:
         begin_ns = max(begin_ns, free_ns.get(window.fault, 0))
         end_ns = begin_ns + random.randint(600, 2500) * MS
         yield replace(window, begin_ns=begin_ns, end_ns=end_ns)
@@ -75,26 +77,29 @@ def _arranged(recorded: Sequence[FaultWindow], count: int, random: Random) -> It
         begin_ns = random.randint(begin_ns, end_ns)
 
 
-def _unseats(window: FaultWindow) -> bool:
+def _deposes_leader(window: FaultWindow) -> bool:
     stops = window.fault == "partition" or FAULTS[window.fault].holds_nodes
     return stops and not LEADER_WORDS.isdisjoint(window.asked.values())
 
 
-def _excerpt(recorded: Sequence[FaultWindow], at_ns: int, random: Random) -> tuple[list[FaultWindow], int]:
-    """Return most faults of the last seconds before the violation, moved to the start, and how long they take."""
+def _excerpt_faults(recorded: Sequence[FaultWindow], at_ns: int, random: Random) -> tuple[list[FaultWindow], int]:
+    """Return most faults of the last seconds before the violation, shifted to the start, and the new time limit."""
     since_ns = max(recorded[0].begin_ns, min(recorded[-1].begin_ns, at_ns - random.randint(1500, 7000) * MS))
-    by_ns = since_ns - _FIRST_FAULT_NS
+    shift_ns = since_ns - _FIRST_FAULT_NS
     windows = [
-        replace(one, begin_ns=max(one.begin_ns, since_ns) - by_ns, end_ns=one.end_ns and one.end_ns - by_ns)
-        for one in recorded
-        if (one.end_ns is None or one.end_ns > since_ns) and random.random() < 0.85
+        replace(
+            fault, begin_ns=max(fault.begin_ns, since_ns) - shift_ns, end_ns=fault.end_ns and fault.end_ns - shift_ns
+        )
+        for fault in recorded
+        if (fault.end_ns is None or fault.end_ns > since_ns) and random.random() < 0.85
     ]
-    return windows, at_ns - by_ns + 700 * MS
+    return windows, at_ns - shift_ns + 700 * MS
 
 
-def _sooner(tuning: str | None, random: Random) -> str | None:
+def _lower_thresholds(tuning: str | None, random: Random) -> str | None:
+    """Return the tuning with a random subset of `_LOW_THRESHOLDS` applied."""
     settings = dict(part.split("=") for part in tuning.replace("_", "-").split(",")) if tuning else {}
-    for name, values in _SOONER.items():
+    for name, values in _LOW_THRESHOLDS.items():
         if random.random() < (0.75 if name in settings else 0.2):
             settings[name] = str(min(random.choice(values), int(settings.get(name, max(values)))))
     return ",".join(map("=".join, settings.items())) or None

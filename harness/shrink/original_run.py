@@ -1,4 +1,4 @@
-"""The run that is to be shrunk, as a test for the simulator."""
+"""Load the run to be shrunk, and convert it to a test for the simulator."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.artefact import Artefact, read_artefact
-from splitbrain.harness.run.replay import definition_of
+from splitbrain.harness.run.replay import build_replay_test
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
-from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names, validated, with_code, with_schedule
-from splitbrain.harness.workloads.base import WRITERS
+from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.test import Test, node_names, validate_test, with_code, with_schedule
+from splitbrain.harness.workloads.base import MIN_WRITERS
 
-_FIXED = ("operation_timeout_s", "recovery_limit_s", "check_limit_s")
+_FIELDS_RESET_TO_DEFAULT = ("operation_timeout_s", "recovery_limit_s", "check_limit_s")
 
 
 class Original(msgspec.Struct, frozen=True):
-    """A failing run. `test` has its schedule, and `at_ns` is when its violation showed, if that is known.
+    """The failing run to shrink. `test` has an explicit schedule. `at_ns` is the time of the violation, if known.
 
-    `repeats` are tests that should be that very run, the cheapest first; there are none if it had real nodes.
+    `repeats` are tests that should reproduce the run exactly, cheapest first. It is empty if the run had real nodes.
     """
 
     target: Target
@@ -42,55 +42,61 @@ class Original(msgspec.Struct, frozen=True):
 def read_original(
     path: Path, check: str | None = None, same_shape: bool = False, workload: str | None = None, text: str = ""
 ) -> Original:
-    """Return the run in a directory or an artefact, with the first failure of that check whose signature has the text.
+    """Load a run directory or an artefact. The target is the first failure of `check` whose signature contains `text`.
 
-    Raises `UsageError` if it cannot be shrunk.
+    Raises `UsageError` if the run cannot be shrunk.
     """
     artefact = read_artefact(path)
-    if (system := artefact.definition.system) != Raft.name:
+    if not can_simulate(system := artefact.definition.system):
         hint = "`splitbrain replay` injects its faults again"
         raise UsageError(f"{path}: shrinking needs the simulator, which cannot run {short(system)}; {hint}")
     run = path if path.is_dir() else path.parent
     results = read_results(run)
     if results is not None and (results.seed != artefact.seed or artefact.failure not in results.signatures):
-        results = None  # the artefact was copied to where another run is
+        results = None  # the artefact was copied into the directory of another run
     failures = results.signatures if results else (artefact.failure,)
     candidates = [failure for failure in failures if failure and check in (None, failure.checker)]
     matches = sorted((failure for failure in candidates if text in str(failure)), key=lambda match: str(match) != text)
     if candidates and not matches:
-        listed = "; ".join(short(str(failure)) for failure in candidates)
-        raise UsageError(f"--signature {short(text)}: the run has no such failure; choose from {listed}")
+        choices = "; ".join(short(str(failure)) for failure in candidates)
+        raise UsageError(f"--signature {short(text)}: the run has no such failure; choose from {choices}")
     signature = next(iter(matches), None)
     if signature is None:
-        what = "nothing" if check is None else f"no check named {short(check)}"
+        subject = "nothing" if check is None else f"no check named {short(check)}"
         raise UsageError(
-            f"{path}: {what} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
+            f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
         )
     target = Target(signature, same_shape, may_be_legacy=not (results and results.legacy_signatures))
-    recorded = validated(with_code(artefact.definition, workload=workload), runs_own_code=True)
-    validated(with_schedule(recorded, artefact.schedule))
-    test = _simulated(replace(artefact, definition=recorded))
+    recorded = validate_test(with_code(artefact.definition, workload=workload), runs_own_code=True)
+    validate_test(with_schedule(recorded, artefact.schedule))
+    test = _to_simulated_test(replace(artefact, definition=recorded))
     at_ns = violation_ns(run, target) if results else None
     operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
     if recorded.environment != SimEnvironment.name:
-        windows = edits.aimed_anew(filter(_can_be_simulated, artefact.schedule))
-        return Original(target, size, edits.rebuilt(test, windows), at_ns, ())
-    start = []
+        windows = edits.clear_targets(filter(_can_be_simulated, artefact.schedule))
+        return Original(target, size, edits.with_faults(test, windows), at_ns, ())
+    prefix = []
     if at_ns is not None and not test.operations and (end_ns := at_ns + 500 * edits.MS) < edits.limit_ns(test):
-        start = [edits.rebuilt(test, [one for one in artefact.schedule if one.begin_ns < end_ns], end_ns)]
-    whole = test if test.schedule is not None else with_schedule(test, artefact.schedule)
-    return Original(target, size, whole, at_ns, (*start, whole, test))
+        prefix = [edits.with_faults(test, [window for window in artefact.schedule if window.begin_ns < end_ns], end_ns)]
+    scheduled = test if test.schedule is not None else with_schedule(test, artefact.schedule)
+    return Original(target, size, scheduled, at_ns, (*prefix, scheduled, test))
 
 
-def _simulated(artefact: Artefact) -> Test:
-    """Return the test in the simulator, without what an exported test cannot say or another seed would change."""
-    test = definition_of(artefact, SimEnvironment.name, 0)
+def _to_simulated_test(artefact: Artefact) -> Test:
+    """Return the artefact's test for the simulator.
+
+    Random tuning is made explicit, since another seed would change it. Fields that an exported test cannot set are
+    reset.
+    """
+    test = build_replay_test(artefact, SimEnvironment.name, 0)
     if test.tuning == RANDOM_TUNING:
-        drawn = ",".join(f"{name.replace('_', '-')}={value}" for name, value in test.settings().items())
-        test = replace(test, tuning=drawn or None)
-    defaults = {field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIXED}
-    return replace(test, nodes=node_names(len(test.nodes)), writers=WRITERS, **defaults)
+        tuning = ",".join(f"{name.replace('_', '-')}={value}" for name, value in test.settings().items())
+        test = replace(test, tuning=tuning or None)
+    defaults = {
+        field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIELDS_RESET_TO_DEFAULT
+    }
+    return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
 
 
 def _can_be_simulated(window: FaultWindow) -> bool:

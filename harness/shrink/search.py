@@ -1,8 +1,8 @@
-"""The search for the smallest failure: what is tried, in which order, and when to stop.
+"""The search for the smallest failing test: what to try, in which order, and when to stop.
 
-Each round looks for a failing sketch and reduces it, then reduces the smallest failure so far, with more time and more
-seeds than the round before. Other seeds matter because any edit shifts all later timing: it may lose a failure by bad
-luck alone.
+Each round looks for a failing candidate and reduces it, and then reduces the smallest failure so far. It gets more time
+and more seeds than the previous round. Other seeds matter because any edit shifts all later timing, and may lose the
+failure by chance.
 """
 
 from __future__ import annotations
@@ -19,83 +19,84 @@ from msgspec.structs import replace
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.shrink import edits
-from splitbrain.harness.shrink.attempt import Failure, attempt, first_leader
-from splitbrain.harness.shrink.candidates import LEAST_NODES, sketch
+from splitbrain.harness.shrink.attempt import Failure, first_leader, try_candidate
+from splitbrain.harness.shrink.candidates import MIN_NODES, generate_candidate
 from splitbrain.harness.shrink.original_run import Original
 from splitbrain.harness.shrink.summary import Ending, Size, Summary
-from splitbrain.harness.shrink.worker_pool import Simulators
+from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.test import Test
 
-_SMALL = {"faults": 3, "operations": 12, "nodes": 4}
-"""What a reader takes in at a glance. No further round begins once a failure is that small."""
+_TARGET_SIZE = {"faults": 3, "operations": 12, "nodes": 4}
+"""A size that is easy to read. No further round begins once a failure is this small."""
 
-_RESERVE = 0.1
-"""The share of the budget for the last check of the faults."""
+_RESERVED_SHARE = 0.1
+"""The share of the budget reserved for the final check that every fault is necessary."""
 
-_OVERRUN = 0.1
+_OVERRUN_SHARE = 0.1
 """The share of the budget by which the last candidates of a stage may outlast it."""
 
 _FIRST_STAGE_S = 3.0
-_GROWTH = 1.3
-_MOST_SEEDS = 200
+_STAGE_GROWTH = 1.3
+_MAX_SEEDS = 200
 
 Step = Callable[[Failure], Iterable[Test]]
 
 
-def _still_large(size: Size) -> list[str]:
-    """Return what is not small yet, such as `7 faults`."""
-    return [f"{getattr(size, name)} {name}" for name, most in _SMALL.items() if getattr(size, name) > most]
+def _oversized_parts(size: Size) -> list[str]:
+    """Return the dimensions that exceed the target size, such as `7 faults`."""
+    return [f"{getattr(size, name)} {name}" for name, limit in _TARGET_SIZE.items() if getattr(size, name) > limit]
 
 
 class Search:
-    """One search. `best` is the smallest failure so far at any moment, so it may be interrupted."""
+    """One shrinking search. `best` is always the smallest failure so far, so the search can be interrupted."""
 
     def __init__(
-        self, original: Original, simulators: Simulators, budget_s: float, report: Callable[[Search], None]
+        self, original: Original, simulators: WorkerPool, budget_s: float, report: Callable[[Search], None]
     ) -> None:
         self.best: Failure | None = None
-        self._repeated: Failure | None = None
+        self._reproduced: Failure | None = None
         self._is_minimal = False
         self._ended: Ending = "interrupted"
-        self._simulators = simulators
+        self._pool = simulators
         self._original = original
         self._target = original.target
         self._budget_s = budget_s
         self._deadline_s = 0.0
         self._report = report
         self._random = Random(original.test.seed)
-        self._sketched = count()
+        self._candidate_numbers = count()
         self._tried: set[bytes] = set()
         self._leaders: dict[tuple[int, int], str | None] = {}
 
     def run(self) -> None:
+        """Search until the failure is small enough or the budget is used up, then remove unnecessary faults."""
         recorded, at_ns = self._original.test, self._original.at_ns
-        self._stage(self._budget_s / 4)
+        self._start_stage(self._budget_s / 4)
         for test in self._original.repeats:
-            self._repeated = self._repeated or self._first([test])
-        at_ns = self._repeated.at_ns if self._repeated else at_ns
-        for turn in count():
-            stage_s, seeds = _FIRST_STAGE_S * _GROWTH**turn, 2 + 2 * turn
+            self._reproduced = self._reproduced or self._find_failure([test])
+        at_ns = self._reproduced.at_ns if self._reproduced else at_ns
+        for round_number in count():
+            stage_s, seeds = _FIRST_STAGE_S * _STAGE_GROWTH**round_number, 2 + 2 * round_number
             earlier = self.best
             if not self._is_small():
-                self._stage(stage_s)
-                self._reduce(self._first(self._sketches(recorded, at_ns)), 2 * stage_s, seeds)
+                self._start_stage(stage_s)
+                self._reduce(self._find_failure(self._generate_candidates(recorded, at_ns)), 2 * stage_s, seeds)
             if self.best is None:
-                self._stage(stage_s)
-                self._first(self._reruns(recorded))
+                self._start_stage(stage_s)
+                self._find_failure(self._reruns(recorded))
             if self.best is earlier or not self._is_small():
                 self._reduce(self.best, stage_s, seeds)
-            if self._is_small() or self._simulators.cpu_s >= self._search_s:
+            if self._is_small() or self._pool.cpu_s >= self._search_s:
                 break
-        is_done = self._simulators.cpu_s < self._search_s
+        is_done = self._pool.cpu_s < self._search_s
         self._make_minimal()
         self._ended = "done" if is_done else "budget"
 
     def summary(self) -> Summary:
-        """Return what was achieved so far, without what only the run that is kept can tell."""
+        """Return the result so far. The caller fills in the fields that come from the final saved run."""
         before = self._original.size
-        if before.operations is None and self._repeated is not None:
-            before = replace(before, operations=self._repeated.size.operations)
+        if before.operations is None and self._reproduced is not None:
+            before = replace(before, operations=self._reproduced.size.operations)
         return Summary(
             recorded_signature=self._target.signature,
             before=before,
@@ -103,79 +104,82 @@ class Search:
             minimal=self._is_minimal,
             ended=self._ended,
             notes=list(self._notes()),
-            runs=self._simulators.runs,
-            cpu_s=round(self._simulators.cpu_s, 2),
+            runs=self._pool.runs,
+            cpu_s=round(self._pool.cpu_s, 2),
         )
 
     def _notes(self) -> Iterator[str]:
-        if problems := self._simulators.problems:
+        if problems := self._pool.problems:
             yield f"{len(problems)} candidates crashed; the first: {short(problems[0])}"
         if (best := self.best) is None:
             return
         if self._ended != "done":
-            why = "the budget was spent" if self._ended == "budget" else "interrupted"
-            left = " and ".join(_still_large(best.size))
-            yield f"{why}{f' with {left} left' if left else ''}; shrink the small run to go on"
+            cause = "the budget was spent" if self._ended == "budget" else "interrupted"
+            oversized = " and ".join(_oversized_parts(best.size))
+            yield f"{cause}{f' with {oversized} left' if oversized else ''}; shrink the result again to continue"
         if not self._is_minimal:
             yield "not every fault was shown to be needed"
-        if best.doubt:
-            yield f"correct nodes may not pass this test: {best.doubt}"
+        if best.caveat:
+            yield f"correct nodes may not pass this test: {best.caveat}"
         if any(FAULTS[window.fault].is_triggered for window in best.test.schedule or ()):
-            yield "strikes now come at fixed times; the records that they name are those that first triggered them"
+            yield "triggered faults now occur at fixed times; the trace events that they name are the original triggers"
         if best.test.tuning != (recorded := self._original.test.tuning):
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
     def _is_small(self) -> bool:
-        return self.best is not None and not self.best.doubt and not _still_large(self.best.size)
+        return self.best is not None and not self.best.caveat and not _oversized_parts(self.best.size)
 
     # -- finding a failure
 
-    def _sketches(self, recorded: Test, at_ns: int | None) -> Iterator[Test]:
-        for number in self._sketched:
+    def _generate_candidates(self, recorded: Test, at_ns: int | None) -> Iterator[Test]:
+        """Yield random candidates without end, alternately from the recorded test and from the best failure so far."""
+        for number in self._candidate_numbers:
             best = self.best
-            source = (best.spelled_out, best.at_ns) if best and best.size.faults and number % 2 else (recorded, at_ns)
-            test = sketch(*source, number, self._random)
+            source = (best.explicit_test, best.at_ns) if best and best.size.faults and number % 2 else (recorded, at_ns)
+            test = generate_candidate(*source, number, self._random)
             # Many nodes only help to get a first small failure.
-            if len(test.nodes) <= _SMALL["nodes"] or best is None or best.size.faults > _SMALL["faults"]:
+            if len(test.nodes) <= _TARGET_SIZE["nodes"] or best is None or best.size.faults > _TARGET_SIZE["faults"]:
                 yield test
 
     def _reruns(self, recorded: Test) -> Iterator[Test]:
-        """Yield the whole test with other seeds. Other nodes lead then, so its faults are aimed anew."""
-        test = edits.rebuilt(recorded, edits.aimed_anew(recorded.schedule or ()))
+        """Yield the whole test with other seeds. Other nodes lead then, so the faults choose new targets."""
+        test = edits.with_faults(recorded, edits.clear_targets(recorded.schedule or ()))
         return (replace(test, seed=self._random.randrange(1, 100_000)) for _ in count())
 
     # -- reducing it
 
     def _reduce(self, failure: Failure | None, seconds: float, seeds: int) -> None:
-        """Take each step for as long as it helps, and all of them again until none does."""
-        self._stage(seconds)
+        """Apply each reduction step for as long as it helps, and repeat all steps until none does."""
+        self._start_stage(seconds)
         steps: list[Step] = [
-            lambda one: edits.cut(one.spelled_out, one.at_ns),
-            lambda one: [one.spelled_out],
-            self._step(edits.fewer_keys),
-            self._step(edits.fewer_faults, seeds),
+            lambda current: edits.truncate(current.explicit_test, current.at_ns),
+            lambda current: [current.explicit_test],
+            self._make_step(edits.fewer_keys),
+            self._make_step(edits.fewer_faults, seeds),
             partial(self._fewer_nodes, seeds),
-            self._step(edits.fewer_kinds),
-            self._step(edits.fewer_operations),
-            self._step(edits.simpler_operations),
-            self._step(edits.fewer_clients),
-            self._step(edits.fewer_settings),
-            self._step(edits.shorter_gaps),
-            self._step(edits.rounder_times),
-            lambda one: self._step(edits.fewer_operations, seeds)(one) if _still_large(one.size) else (),
+            self._make_step(edits.fewer_kinds),
+            self._make_step(edits.fewer_operations),
+            self._make_step(edits.simpler_operations),
+            self._make_step(edits.fewer_clients),
+            self._make_step(edits.fewer_settings),
+            self._make_step(edits.shorter_gaps),
+            self._make_step(edits.rounder_times),
+            lambda current: (
+                self._make_step(edits.fewer_operations, seeds)(current) if _oversized_parts(current.size) else ()
+            ),
         ]
         before = None
         while failure is not None and failure is not before:
             before = failure
             for step in steps:
-                while smaller := self._first(step(failure), below=failure):
+                while smaller := self._find_failure(step(failure), below=failure):
                     failure = smaller
 
-    def _step(self, edit: Callable[[Test], Iterable[Test]], seeds: int = 0) -> Step:
-        """Return the step that tries these edits, and then, unless runs are expensive, with so many other seeds."""
+    def _make_step(self, edit: Callable[[Test], Iterable[Test]], seeds: int = 0) -> Step:
+        """Return a step that tries the edit's variants, and, if runs are cheap, again with `seeds` other seeds."""
 
         def candidates(failure: Failure) -> Iterator[Test]:
-            test = failure.spelled_out
+            test = failure.explicit_test
             yield from edit(test)
             for seed in islice(self._seeds_led_by(failure.leader, test), seeds if _is_cheap(failure) else 0):
                 yield from (replace(edited, seed=seed) for edited in edit(test) if edited != test)
@@ -183,73 +187,77 @@ class Search:
         return candidates
 
     def _fewer_nodes(self, seeds: int, failure: Failure) -> Iterator[Test]:
-        test = failure.spelled_out
+        """Yield the failing test on smaller subsets of its nodes, also with other seeds."""
+        test = failure.explicit_test
         leader, *others = sorted(test.nodes, key=lambda node: node != failure.leader)
-        for size in range(LEAST_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
-            yield edits.on_nodes(test, test.nodes[:size])
-            for seed in islice(self._seeds_led_by("n1", edits.on_nodes(test, test.nodes[:size])), seeds):
+        for size in range(MIN_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
+            yield edits.restrict_to_nodes(test, test.nodes[:size])
+            for seed in islice(self._seeds_led_by("n1", edits.restrict_to_nodes(test, test.nodes[:size])), seeds):
                 for _ in range(4):
-                    yield replace(edits.on_nodes(test, [leader, *self._random.sample(others, size - 1)]), seed=seed)
+                    yield replace(
+                        edits.restrict_to_nodes(test, [leader, *self._random.sample(others, size - 1)]), seed=seed
+                    )
 
     def _seeds_led_by(self, leader: str | None, test: Test) -> Iterator[int]:
-        """Yield seeds with which that node leads first. With others, the faults and clients of a test would miss it."""
-        for seed in range(1, _MOST_SEEDS):
+        """Yield the seeds with which `leader` is elected first. With others, the test would miss the leader."""
+        for seed in range(1, _MAX_SEEDS):
             key = len(test.nodes), seed
-            if self._simulators.cpu_s >= self._deadline_s:
+            if self._pool.cpu_s >= self._deadline_s:
                 return
             if key not in self._leaders:
                 call = partial(first_leader, replace(test, seed=seed))
-                (self._leaders[key],) = self._simulators.map([call], self._search_s - self._simulators.cpu_s)
+                (self._leaders[key],) = self._pool.map([call], self._search_s - self._pool.cpu_s)
             if self._leaders[key] == leader:
                 yield seed
 
     def _make_minimal(self) -> None:
-        """Leave out each single fault of the very test that is kept, with no shortcut, until none can go."""
-        end_s = self._search_s + self._budget_s * _RESERVE * 0.8
+        """Remove single faults from the best test, with the full recovery limit, until all others are needed."""
+        end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
-            best, is_needless, crashes = self.best, False, len(self._simulators.problems)
+            best, has_redundant_fault, crashes = self.best, False, len(self._pool.problems)
             for test in edits.without_each_fault(best.test):
-                call = partial(attempt, self._target, test, hurry=False)
-                (found,) = self._simulators.map([call], end_s - self._simulators.cpu_s)
-                if self._simulators.cpu_s >= end_s:
+                call = partial(try_candidate, self._target, test, hurry=False)
+                (failure,) = self._pool.map([call], end_s - self._pool.cpu_s)
+                if self._pool.cpu_s >= end_s:
                     return
-                self._keep(found)
-                is_needless |= found is not None
+                self._update_best(failure)
+                has_redundant_fault |= failure is not None
             if self.best is best:
-                self._is_minimal = not is_needless and len(self._simulators.problems) == crashes
+                self._is_minimal = not has_redundant_fault and len(self._pool.problems) == crashes
                 return
 
     # -- running candidates
 
     @property
     def _search_s(self) -> float:
-        """When the search must end, so that the best test can still be checked and run once more."""
-        return self._budget_s * (1 - _RESERVE) - (self.best.cpu_s if self.best else 0)
+        """The CPU time at which the search must stop, to leave time for minimizing and rerunning the best test."""
+        return self._budget_s * (1 - _RESERVED_SHARE) - (self.best.cpu_s if self.best else 0)
 
-    def _stage(self, seconds: float) -> None:
-        self._deadline_s = min(self._simulators.cpu_s + seconds, self._search_s)
+    def _start_stage(self, seconds: float) -> None:
+        self._deadline_s = min(self._pool.cpu_s + seconds, self._search_s)
 
-    def _first(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
-        """Return the first failure of these tests that is smaller than `below`; None when the stage is over."""
-        simulators, untried = self._simulators, filter(self._is_new, tests)
-        while simulators.cpu_s < self._deadline_s and (batch := list(islice(untried, simulators.jobs))):
-            calls = [partial(attempt, self._target, test) for test in batch]
-            latest_s = min(self._deadline_s + self._budget_s * _OVERRUN, self._search_s)
-            failures = filter(None, simulators.map(calls, latest_s - simulators.cpu_s))
-            found = min(failures, key=lambda failure: failure.rank, default=None)
-            self._keep(found)
-            if found is not None and (below is None or found.rank < below.rank):
-                return found
+    def _find_failure(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
+        """Run the tests, and return the first failure smaller than `below`. Return None at the stage's deadline."""
+        pool, untried = self._pool, filter(self._is_new, tests)
+        while pool.cpu_s < self._deadline_s and (batch := list(islice(untried, pool.jobs))):
+            calls = [partial(try_candidate, self._target, test) for test in batch]
+            latest_s = min(self._deadline_s + self._budget_s * _OVERRUN_SHARE, self._search_s)
+            failures = filter(None, pool.map(calls, latest_s - pool.cpu_s))
+            smallest = min(failures, key=lambda failure: failure.rank, default=None)
+            self._update_best(smallest)
+            if smallest is not None and (below is None or smallest.rank < below.rank):
+                return smallest
         return None
 
     def _is_new(self, test: Test) -> bool:
+        """Return whether the test has not been tried yet, and mark it as tried."""
         known = len(self._tried)
         self._tried.add(blake2b(msgspec.json.encode(test), digest_size=16).digest())
         return len(self._tried) > known
 
-    def _keep(self, found: Failure | None) -> None:
-        if found is not None and (self.best is None or found.rank < self.best.rank):
-            self.best = found
+    def _update_best(self, failure: Failure | None) -> None:
+        if failure is not None and (self.best is None or failure.rank < self.best.rank):
+            self.best = failure
         self._report(self)
 
 

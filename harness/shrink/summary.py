@@ -1,4 +1,4 @@
-"""What shrinking achieved: `shrink.json` in the directory of the small run."""
+"""The result of shrinking, which is saved as `shrink.json` in the directory of the shrunk run."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness.run.timeline import Moment
+from splitbrain.harness.run.timeline import TimelineEntry
 from splitbrain.harness.signature import Signature
 
 SUMMARY = "shrink.json"
 SHRUNK = "shrunk"
-"""Where a campaign keeps the small run: inside the one that failed, so that nothing counts it as a run of its own."""
+"""The subdirectory of a failed campaign run that holds its shrunk run, which must not count as a separate run."""
 
 Ending = Literal["done", "budget", "interrupted"]
 
@@ -26,20 +26,21 @@ class Size(msgspec.Struct, frozen=True):
     clients: int
     seconds: float
 
-    def compared(self, after: Size) -> str:
+    def format_change(self, after: Size) -> str:
         """Return `faults 38 -> 1, operations 10363 -> 4, ...`."""
         pairs = ((name, getattr(self, name), getattr(after, name)) for name in self.__struct_fields__)
-        return ", ".join(f"{name} {_number(old)} -> {_number(new)}" for name, old, new in pairs)
+        return ", ".join(f"{name} {_format_number(old)} -> {_format_number(new)}" for name, old, new in pairs)
 
 
-def _number(value: float | None) -> str:
+def _format_number(value: float | None) -> str:
     return "?" if value is None else str(round(value, 3)).removesuffix(".0")
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of shrinking. Without `after`, the failure was not found again, and there is no small run.
+    """The result of shrinking. If `after` is None, the failure was not reproduced, and there is no shrunk run.
 
-    `minimal`: with its seed, no single fault can be left out. `notes` say what could not be reduced or confirmed.
+    `minimal` means that, with this seed, no single fault can be removed. `notes` list what could not be reduced or
+    confirmed.
     """
 
     recorded_signature: Signature
@@ -57,4 +58,4 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     run: str | None = None
     artefact: str | None = None
     command: str | None = None
-    timeline: Sequence[Moment] = ()
+    timeline: Sequence[TimelineEntry] = ()

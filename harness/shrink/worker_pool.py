@@ -1,6 +1,7 @@
-"""The processes that run candidates, and the CPU time that they use.
+"""A pool of processes that run candidates, with accounting of their CPU time.
 
-The kernel ends a process whose candidate exceeds its allowance, so neither a long run nor a hung one breaks the budget.
+The kernel kills a process whose candidate exceeds its CPU budget, so neither a slow run nor a hung one can overrun the
+total budget.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from splitbrain.harness.errors import UsageError
 
 T = TypeVar("T")
 
-_SLOWEST = 200
-"""A call that takes this many times its allowance by the wall clock is waiting for something, and is given up."""
+_WALL_CLOCK_FACTOR = 200
+"""A call that takes this many times its CPU budget in wall-clock time is blocked, and is abandoned."""
 
 
-class Simulators:
+class WorkerPool:
     """Up to `jobs` processes. `problems` says why calls ended without a result."""
 
     def __init__(self, jobs: int) -> None:
@@ -44,30 +45,30 @@ class Simulators:
 
     @property
     def cpu_s(self) -> float:
-        """The CPU time so far, of this process too."""
+        """The CPU seconds used so far by the workers and this process."""
         return self._spent_s + time.process_time()
 
-    def map(self, calls: Sequence[Callable[[], T]], allowance_s: float) -> list[T | None]:
-        """Make at most `jobs` calls at once, which share the allowance. The result of one that broke off is None."""
-        each_s = max(allowance_s / len(calls), 1e-3)
+    def map(self, calls: Sequence[Callable[[], T]], budget_s: float) -> list[T | None]:
+        """Run at most `jobs` calls in parallel, splitting the CPU budget evenly. An aborted call returns None."""
+        each_s = max(budget_s / len(calls), 1e-3)
         while len(self._workers) < len(calls):
             self._workers.append(_Worker(self._scratch.name))
         busy = self._workers[: len(calls)]
         for worker, call in zip(busy, calls, strict=True):
-            with suppress(OSError):  # noticed when its answer is due
+            with suppress(OSError):  # a dead worker is noticed when its result is read
                 worker.connection.send((call, each_s))
         self.runs += len(calls)
-        return [self._answer(worker, each_s) for worker in busy]
+        return [self._receive_result(worker, each_s) for worker in busy]
 
-    def _answer(self, worker: _Worker, allowance_s: float) -> Any:  # noqa: ANN401 - what the call returned
+    def _receive_result(self, worker: _Worker, budget_s: float) -> Any:  # noqa: ANN401 - what the call returned
         with suppress(EOFError, OSError):
-            if worker.connection.poll(min(allowance_s * _SLOWEST + 10, 86400)):
+            if worker.connection.poll(min(budget_s * _WALL_CLOCK_FACTOR + 10, 86400)):
                 result, problem, cpu_s = worker.connection.recv()
                 self._spent_s += cpu_s
                 self.problems += [problem] if problem else []
                 return result
         self._workers.remove(worker)
-        self._spent_s += allowance_s
+        self._spent_s += budget_s
         if (code := worker.stop()) != -signal.SIGPROF:
             self.problems.append(f"its process ended with status {code}")
         return None
@@ -75,10 +76,10 @@ class Simulators:
 
 class _Worker:
     def __init__(self, scratch: str) -> None:
-        context = multiprocessing.get_context("fork")  # to import everything anew would cost as much as fifty runs
-        self.connection, theirs = context.Pipe()
-        self._process = context.Process(target=_serve, args=(theirs, self.connection, scratch), daemon=True)
-        with theirs:
+        context = multiprocessing.get_context("fork")  # a fresh import would cost as much as fifty runs
+        self.connection, child_end = context.Pipe()
+        self._process = context.Process(target=_serve, args=(child_end, self.connection, scratch), daemon=True)
+        with child_end:
             self._process.start()
 
     def stop(self) -> int | None:
@@ -89,7 +90,7 @@ class _Worker:
 
 
 def _serve(connection: Connection, other_end: Connection, scratch: str) -> None:
-    """Answer calls until the parent has ended, which also decides what a signal means."""
+    """Execute calls until the parent closes the connection. Termination signals are left to the parent."""
     other_end.close()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
@@ -99,18 +100,19 @@ def _serve(connection: Connection, other_end: Connection, scratch: str) -> None:
     reported_s = 0.0
     with suppress(EOFError, OSError):
         while True:
-            call, allowance_s = connection.recv()
-            signal.setitimer(signal.ITIMER_PROF, allowance_s)
-            outcome = _outcome(call)
+            call, budget_s = connection.recv()
+            signal.setitimer(signal.ITIMER_PROF, budget_s)
+            outcome = _run_call(call)
             signal.setitimer(signal.ITIMER_PROF, 0)
             before_s, reported_s = reported_s, time.process_time()
             connection.send((*outcome, reported_s - before_s))
 
 
-def _outcome(call: Callable[[], object]) -> tuple[object, str | None]:
+def _run_call(call: Callable[[], object]) -> tuple[object, str | None]:
+    """Return the call's result, and the description of its exception if it crashed."""
     try:
         return call(), None
     except UsageError:  # an edit may make a test impossible
         return None, None
-    except Exception as error:  # noqa: BLE001 - a crash is another failure than the one that is wanted
+    except Exception as error:  # noqa: BLE001  # a crash is not the failure being shrunk
         return None, repr(error)

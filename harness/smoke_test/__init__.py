@@ -1,9 +1,10 @@
-"""The trial of an adapter: whether a user's class starts its nodes, talks to them and lets them be broken.
+"""The smoke test behind `splitbrain try`: can an adapter start its nodes, talk to them, and have faults reach them?
 
-    bench     what the steps share: a small cluster, and clients whose errors are told with their place
-    calls     the steps that call clients
-    nodes     the steps that start, kill and pause nodes
-    trial     the order of the steps
+    fixture              the small cluster and the clients that the steps share
+    client_steps         the steps that call client methods
+    node_steps           the steps that start, kill and pause nodes
+    data_directory_step  the step that checks where nodes write
+    runner               the order of the steps, and their results
 
-A trial looks for mistakes in the adapter. Whether the system keeps its promises under faults is for a run to find out.
+The smoke test looks for mistakes in the adapter. Only a full run tests the system's guarantees under faults.
 """

@@ -1,4 +1,4 @@
-"""The steps of a trial that call clients, without any fault until the last one."""
+"""The smoke test steps that call client methods. Only the last one injects a fault."""
 
 from __future__ import annotations
 
@@ -14,170 +14,181 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.judge import competition
-from splitbrain.harness.smoke_test.fixture import CALL_S, Absent, Bench, Change, Untried, bare, shown
+from splitbrain.harness.run.judge import count_overlaps
+from splitbrain.harness.smoke_test.fixture import (
+    CALL_TIMEOUT_S,
+    Fixture,
+    NotApplicable,
+    StepFailed,
+    StepSkipped,
+    short_repr,
+    without_version,
+)
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned
-from splitbrain.harness.systems.user_client import OwnClient
+from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
+from splitbrain.harness.systems.user_client import UserClient
 from splitbrain.harness.workloads import WORKLOADS
 
 _ROUNDS = 3
-_LATER_S = 1.0
-_CLOSE_S = 2.0
-_CHECK_S = 5.0
-_TOGETHER = "while other clients were at work (do they share a connection?)"
-_FEW_ERRORS = 0.1
-"""The share of calls that may fail although nothing was broken: some systems elect a new leader at times."""
+_REREAD_DELAY_S = 1.0
+_CLOSE_TIMEOUT_S = 2.0
+_CHECK_BUDGET_S = 5.0
+_CONCURRENCY_HINT = "with concurrent clients (do they share a connection?)"
+_MAX_ERROR_SHARE = 0.1
+"""The share of calls that may fail without any fault, since some systems occasionally elect a new leader."""
 
 
-async def read(bench: Bench) -> str:
+async def check_read(fixture: Fixture) -> str:
     """Read a key that was never written."""
-    answer = await bench.call(bench.test.nodes[0], "read", bench.new_key())
-    if bare(answer) is not None:
-        raise Change(f"`read` returned {shown(answer)} for a key that was never written: return None")
-    return "a key that was never written reads None"
+    answer = await fixture.call(fixture.test.nodes[0], "read", fixture.new_key())
+    if without_version(answer) is not None:
+        raise StepFailed(f"`read` returned {short_repr(answer)} for a key that was never written; return None")
+    return "reading a key that was never written returns None"
 
 
-async def write(bench: Bench) -> str:
+async def check_write(fixture: Fixture) -> str:
     """Write a key, and see how long that takes."""
-    key, began_ns = bench.new_key(), bench.environment.now_ns()
-    answer = await bench.call(bench.test.nodes[0], "write", key, 1)
-    took_s, limit_s = (bench.environment.now_ns() - began_ns) / 1e9, bench.test.operation_timeout_s
+    key, began_ns = fixture.new_key(), fixture.environment.now_ns()
+    answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
+    took_s, limit_s = (fixture.environment.now_ns() - began_ns) / 1e9, fixture.test.operation_timeout_s
     if answer is False:
-        raise Change("`write` returned False, which counts as done: raise an exception if nobody knows, or `Definite`")
+        raise StepFailed("`write` returned False, which counts as success; raise an exception if a write fails")
     if took_s > limit_s:
-        raise Change(f"`write` took {took_s:.1f} s, and a run waits {limit_s:g} s for each call")
-    return f"took {took_s * 1e3:.0f} ms"
+        raise StepFailed(f"`write` took {took_s:.1f} s, but calls time out after {limit_s:g} s in a run")
+    return f"a write took {took_s * 1e3:.0f} ms"
 
 
-async def read_back(bench: Bench) -> str:
-    """Write through each node in turn, and read that through every node at once."""
-    key, nodes, value = bench.new_key(), bench.test.nodes, 0
+async def check_read_back(fixture: Fixture) -> str:
+    """Write through each node in turn, and immediately read the value back through every node."""
+    key, nodes, value = fixture.new_key(), fixture.test.nodes, 0
     for number in range(_ROUNDS * len(nodes)):
         writer, value = nodes[number % len(nodes)], value + 1
-        written = await bench.call(writer, "write", key, value)
-        answers = {reader: await bench.call(reader, "read", key) for reader in nodes}
+        written = await fixture.call(writer, "write", key, value)
+        answers = {reader: await fixture.call(reader, "read", key) for reader in nodes}
         for reader, answer in answers.items():
-            if (found := bare(answer)) != value or type(found) is not int:
-                raise Change(await _why_not(bench, key, value, writer, reader, found))
-        bench.versions.append(
-            next((one.version for one in (written, *answers.values()) if isinstance(one, Versioned)), None)
+            if (actual := without_version(answer)) != value or type(actual) is not int:
+                raise StepFailed(await _diagnose_wrong_read(fixture, key, value, writer, reader, actual))
+        fixture.versions.append(
+            next((reply.version for reply in (written, *answers.values()) if isinstance(reply, Versioned)), None)
         )
-    bench.last_written = key, value
-    return f"every node returned each of {value} values as it was written"
+    fixture.last_written = key, value
+    return f"every node returned each of the {value} values written"
 
 
-async def _why_not(bench: Bench, key: int, value: int, writer: Node, reader: Node, found: object) -> str:
-    """Return why a node did not return what had been written, after another look a little later."""
-    if found is not None and type(found) is not int:
-        return f"`read` returned {shown(found)} for {shown(value)}: return values as they were written"
+async def _diagnose_wrong_read(
+    fixture: Fixture, key: int, value: int, writer: Node, reader: Node, actual: object
+) -> str:
+    """Explain why a node did not return the written value. Reads again after a delay, to detect replication lag."""
+    returned = short_repr(actual)
+    if actual is not None and type(actual) is not int:
+        return f"`read` returned {returned} instead of {value}; return values exactly as they were written"
     if reader == writer:
-        return f"`read` returned {shown(found)} after `write` of {value}: does `write` return before it is done?"
-    what = f"`read` through {reader} returned {shown(found)} after `write` of {value} through {writer}"
-    await bench.environment.sleep(_LATER_S)
-    if bare(await bench.call(reader, "read", key)) == value:
-        return f"{what}, and the right value later: `write` returns too early, or `read` asks a copy that is behind"
-    return f"{what}, even {_LATER_S:g} s later: join the nodes in `command` or `form`, or use --nodes 1"
+        return f"`read` returned {returned} after a `write` of {value}; does `write` return before it is done?"
+    problem = f"`read` on {reader} returned {returned} after a `write` of {value} on {writer}"
+    await fixture.environment.sleep(_REREAD_DELAY_S)
+    if without_version(await fixture.call(reader, "read", key)) == value:
+        return f"{problem}, and the right value later; `write` returns too early, or `read` uses a stale replica"
+    return f"{problem}, even {_REREAD_DELAY_S:g} s later; join the nodes in `command` or `form`, or use --nodes 1"
 
 
-async def cas(bench: Bench) -> str:
-    """Compare and set: a key that was never written, one that has the expected value, and one that has not."""
-    key, node = bench.new_key(), bench.test.nodes[0]
-    for old, new, value, takes_place in ((None, 1, 1, True), (1, 2, 2, True), (1, 3, 2, False)):
-        answer, call = await bench.call(node, "cas", key, old, new), f"`cas` from {old} to {new}"
+async def check_cas(fixture: Fixture) -> str:
+    """Call `cas` on a key that was never written, then with the current value, then with an outdated value."""
+    key, node = fixture.new_key(), fixture.test.nodes[0]
+    for old, new, expected, should_succeed in ((None, 1, 1, True), (1, 2, 2, True), (1, 3, 2, False)):
+        answer = await fixture.call(node, "cas", key, old, new)
         if not isinstance(answer, bool | Versioned | Mismatch):
-            right = "True if it took place, and False or a Mismatch if not"
-            raise Change(f"`cas` returned {shown(answer)}, which says nothing: return {right}")
+            hint = "return True if it succeeded, and False or a Mismatch if not"
+            raise StepFailed(f"`cas` returned {short_repr(answer)}; {hint}")
+        outcome = f"`cas` from {old} to {new} returned {short_repr(answer)}"
         before = {1: "was never written", 2: "was 1", 3: "was 2"}[new]
-        if (answer is True or isinstance(answer, Versioned)) != takes_place:
-            raise Change(f"{call} returned {shown(answer)} although the key {before}")
-        if (found := bare(await bench.call(node, "read", key))) != value:
-            raise Change(
-                f"{call} returned {shown(answer)} while the key {before}, and then `read` returned {shown(found)}"
-            )
-    return "it replaces the value that it expects, and no other"
+        if (answer is True or isinstance(answer, Versioned)) != should_succeed:
+            raise StepFailed(f"{outcome} although the key {before}")
+        if (actual := without_version(await fixture.call(node, "read", key))) != expected:
+            raise StepFailed(f"{outcome} while the key {before}, and then `read` returned {short_repr(actual)}")
+    return "`cas` succeeds only if the key has the expected value"
 
 
-async def versions(bench: Bench) -> str:
-    """Look at the versions that came with the values."""
-    found = bench.versions
-    if not found or set(found) == {None}:
-        raise Absent("there are none; `Versioned(value, version)` from `read` and `write` reveals many more violations")
-    if strange := [version for version in found if type(version) is not int]:
-        raise Change(f"a version was {shown(strange[0])}: it must be a whole number that grows with each update")
-    if wrong := next(((one, other) for one, other in pairwise(found) if one >= other), None):  # type: ignore[operator]  # they are numbers
-        raise Change(f"version {wrong[1]} came after version {wrong[0]}: it must grow with each update of the key")
-    return f"they grew with each of {len(found)} updates"
+async def check_versions(fixture: Fixture) -> str:
+    """Check that the versions seen by the `read back` step are increasing integers."""
+    versions = fixture.versions
+    if not versions or set(versions) == {None}:
+        raise NotApplicable("clients return no versions; returning `Versioned(value, version)` finds more violations")
+    if invalid := [version for version in versions if type(version) is not int]:
+        raise StepFailed(f"a version was {short_repr(invalid[0])}; it must be an integer that grows with each update")
+    if pair := next(((old, new) for old, new in pairwise(versions) if old >= new), None):  # type: ignore[operator]  # they are numbers
+        raise StepFailed(f"version {pair[1]} came after version {pair[0]}; it must grow with each update of the key")
+    return f"the version increased with each of {len(versions)} updates"
 
 
-async def compete(bench: Bench) -> str:
-    """Have several clients work on the same keys at once, and judge what they saw as a run does."""
-    events = await bench.compete()
-    bench.examples = {event.f: event for event in events if event.type == "invoke"}
-    for method, seconds in bench.system.blocking().methods.items():
-        blocks = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
-        raise Change(f"{blocks}: await what takes long, or make it a plain method, without `async`")
-    ends = [event for event in events if event.type != "invoke"]
-    errors = Counter(str(event.error) for event in ends if event.error and event.error not in ("mismatch", "refused"))
-    for f, count in Counter(event.f for event in ends).items():
-        if not any(event.f == f and (event.type == "ok" or event.error in ("mismatch", "refused")) for event in ends):
-            last = next((event.error for event in reversed(ends) if event.f == f), None)
-            raise Change(f"none of {count} calls of `{f}` succeeded {_TOGETHER}: {last}")
-    if errors.total() > len(ends) * _FEW_ERRORS:
+async def check_concurrent_clients(fixture: Fixture) -> str:
+    """Run several clients on the same keys concurrently, and check their history as a run would."""
+    events = await fixture.run_concurrent_clients()
+    fixture.examples = {event.f: event for event in events if event.type == "invoke"}
+    for method, seconds in fixture.system.blocking().methods.items():
+        problem = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
+        raise StepFailed(f"{problem}; await the slow call, or make it a plain method without `async`")
+    completions = [event for event in events if event.type != "invoke"]
+    errors = Counter(str(event.error) for event in completions if event.error and event.error not in ANSWERS)
+    for f, count in Counter(event.f for event in completions).items():
+        if not any(event.f == f and is_answer(event) for event in completions):
+            last_error = next((event.error for event in reversed(completions) if event.f == f), None)
+            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_CONCURRENCY_HINT}: {last_error}")
+    if errors.total() > len(completions) * _MAX_ERROR_SHARE:
         text, count = errors.most_common(1)[0]
-        raise Change(f"{count} of {len(ends)} calls failed {_TOGETHER}: {text}")
-    workload = bench.test.new_workload()
-    result = workload.check(History.of_events(events), Budget(seconds=_CHECK_S))
+        raise StepFailed(f"{count} of {len(completions)} calls failed {_CONCURRENCY_HINT}: {text}")
+    workload = fixture.test.new_workload()
+    result = workload.check(History.of_events(events), Budget(seconds=_CHECK_BUDGET_S))
     if result.verdict is Verdict.INVALID:
-        raise Change(f"without any fault, clients saw what cannot be: {result.reason}")
+        raise StepFailed(f"the history is invalid even without faults: {result.reason}")
     if result.verdict is Verdict.UNKNOWN:
-        raise Untried(f"no verdict: {result.reason}")
-    if not (overlaps := competition(events, workload.reads)[1]):
-        raise Untried(f"no two updates of one {workload.unit} overlapped")
-    return (
-        f"{len(ends)} calls of {bench.test.concurrency} clients fit together, with {overlaps} pairs of updates at once"
-    )
+        raise StepSkipped(f"no verdict: {result.reason}")
+    if not (overlaps := count_overlaps(events, workload.reads)[1]):
+        raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
+    calls = f"{len(completions)} calls by {fixture.test.concurrency} concurrent clients"
+    return f"{calls} form a valid history; {overlaps} pairs of updates overlapped"
 
 
-async def close(bench: Bench) -> str:
-    """Close a client that has been used, and wait for that."""
-    system, environment, node = bench.system, bench.environment, bench.test.nodes[0]
+async def check_close(fixture: Fixture) -> str:
+    """Use a client, close it, and check that `close` returns in time without an error."""
+    system, environment, node = fixture.system, fixture.environment, fixture.test.nodes[0]
     if type(system).open_client is not System.open_client:
-        raise Absent("the clients are splitbrain's own")
-    nodes, loop = [environment.location(one) for one in environment.nodes], asyncio.get_running_loop()
+        raise NotApplicable("the system uses a built-in client")
+    nodes, loop = [environment.location(name) for name in environment.nodes], asyncio.get_running_loop()
     ended: asyncio.Future[BaseException | None] = loop.create_future()
 
     def end(error: BaseException | None) -> None:
-        loop.call_soon_threadsafe(_settle, ended, error)
+        loop.call_soon_threadsafe(_set_result_once, ended, error)
 
-    client = OwnClient(lambda: _watched(system.client(environment.location(node), nodes), end), CALL_S)
+    client = UserClient(lambda: _observe_close(system.client(environment.location(node), nodes), end), CALL_TIMEOUT_S)
     try:
         await client.open()
-        with suppress(Definite, Indefinite, UsageError):  # another step tells that
-            await client.call("read", bench.new_key())
+        with suppress(Definite, Indefinite, UsageError):  # the `read` step reports these
+            await client.call("read", fixture.new_key())
     except Definite as failure:
-        raise Untried(f"`client` {bench.told(failure)}") from failure
+        raise StepSkipped(f"`client` {fixture.describe_error(failure)}") from failure
     finally:
         client.close()
     try:
-        async with asyncio.timeout(_CLOSE_S):
+        async with asyncio.timeout(_CLOSE_TIMEOUT_S):
             error = await ended
     except TimeoutError:
-        raise Change(f"`close` did not return within {_CLOSE_S:g} s: it must not wait for the node") from None
-    if isinstance(error, Absent):
+        raise StepFailed(
+            f"`close` did not return within {_CLOSE_TIMEOUT_S:g} s; it must not wait for the node"
+        ) from None
+    if isinstance(error, NotApplicable):
         raise error
     if error is not None:
-        raise Change(f"`close` raised {type(error).__name__}: {error}{bench.place(error)}")
-    return "it returned"
+        raise StepFailed(f"`close` raised {type(error).__name__}: {error}{fixture.error_location(error)}")
+    return "`close` returned without an error"
 
 
-def _settle(ended: asyncio.Future[BaseException | None], error: BaseException | None) -> None:
+def _set_result_once(ended: asyncio.Future[BaseException | None], error: BaseException | None) -> None:
     if not ended.done():
         ended.set_result(error)
 
 
-class _Watched:
-    """A client that reports how its `close` ends."""
+class _CloseObserver:
+    """A proxy for a client that calls `end` with the exception that `close` raised, or with None."""
 
     def __init__(self, client: object, end: Callable[[BaseException | None], None]) -> None:
         self._client, self._end = client, end
@@ -188,7 +199,7 @@ class _Watched:
     def close(self) -> Awaitable[None] | None:
         try:
             if not hasattr(self._client, "close"):
-                raise Absent("clients have no `close`, so their connections stay open until Python removes them")
+                raise NotApplicable("clients have no `close`, so connections stay open until garbage collection")
             return self._report(self._client.close())
         except BaseException as error:  # noqa: BLE001 - reported
             self._end(error)
@@ -204,43 +215,43 @@ class _Watched:
             self._end(None)
 
 
-async def _watched(made: object, end: Callable[[BaseException | None], None]) -> _Watched:
-    return _Watched(await made if iscoroutine(made) else made, end)
+async def _observe_close(client: object, end: Callable[[BaseException | None], None]) -> _CloseObserver:
+    return _CloseObserver(await client if iscoroutine(client) else client, end)
 
 
-async def errors(bench: Bench) -> str:
-    """Call each method while every node is dead. Whoever returns an answer then would do so in a partition, too."""
-    environment = bench.environment
+async def check_errors(fixture: Fixture) -> str:
+    """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too."""
+    environment = fixture.environment
     if environment.is_formed:
-        raise Absent("every node would have to be killed, and these are not the trial's own")
-    if not {"read", "write"} <= {*WORKLOADS.find(bench.test.workload).calls}:
-        return await _errors_of_workload(bench)
+        raise NotApplicable("this step kills every node, which is not done to an existing cluster")
+    if not {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}:
+        return await _check_workload_errors(fixture)
     await environment.on_all(environment.nodes, environment.kill)
     raised = []
     for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1))):
-        if method not in WORKLOADS.find(bench.test.workload).calls:
+        if method not in WORKLOADS.find(fixture.test.workload).calls:
             continue
         try:
-            answer = await bench.attempt(bench.test.nodes[0], method, bench.new_key(), *arguments)
+            answer = await fixture.call_unchecked(fixture.test.nodes[0], method, fixture.new_key(), *arguments)
         except (Definite, Indefinite):
             raised.append(f"`{method}`")
             continue
-        raise Change(f"`{method}` returned {shown(answer)} while every node was dead: let exceptions through")
-    return f"{', '.join(raised[:-1])} and {raised[-1]} raised exceptions while every node was dead"
+        raise StepFailed(f"`{method}` returned {short_repr(answer)} while all nodes were down; do not catch errors")
+    return f"{', '.join(raised[:-1])} and {raised[-1]} raised exceptions while all nodes were down"
 
 
-async def _errors_of_workload(bench: Bench) -> str:
-    """The same for objects other than registers, whose methods only the workload knows how to call."""
-    if not bench.examples:
-        raise Untried("first, `compete` must make some calls")
-    environment, workload = bench.environment, bench.test.new_workload()
+async def _check_workload_errors(fixture: Fixture) -> str:
+    """Like `check_errors`, for workloads other than registers: repeats the operations that `compete` recorded."""
+    if not fixture.examples:
+        raise StepSkipped("`compete` must make some calls first")
+    environment, workload = fixture.environment, fixture.test.new_workload()
     try:
-        client = await bench.client(bench.test.nodes[0])
+        client = await fixture.client(fixture.test.nodes[0])
     except Definite as error:
-        raise Untried(f"`client` {bench.told(error)}") from error
+        raise StepSkipped(f"`client` {fixture.describe_error(error)}") from error
     await environment.on_all(environment.nodes, environment.kill)
-    for f, example in bench.examples.items():
+    for f, example in fixture.examples.items():
         completion = await workload.carry_out(client, example)
         if completion.type == "ok" or completion.error in ANSWERS:
-            raise Change(f"`{workload.methods.get(f, f)}` returned while every node was dead: let exceptions through")
-    return "no operation was answered while every node was dead"
+            raise StepFailed(f"`{workload.methods.get(f, f)}` returned while all nodes were down; do not catch errors")
+    return "every operation failed while all nodes were down"

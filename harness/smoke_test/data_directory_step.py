@@ -1,7 +1,7 @@
-"""The step of a trial that looks where nodes keep their data.
+"""The smoke test step that checks where nodes store their data.
 
-Local nodes share the disk of this machine. If they write to the same files, a program that copies nothing looks like a
-cluster; and what one run leaves, the next one reads.
+Local nodes share this machine's disk. If they write to the same files, a program that replicates nothing looks like a
+working cluster, and each run reads the data of the previous one.
 """
 
 from __future__ import annotations
@@ -16,29 +16,29 @@ from pathlib import Path
 from splitbrain.harness.agent.measurements import PortUse
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.smoke_test.fixture import Absent, Bench, Change
+from splitbrain.harness.smoke_test.fixture import Fixture, NotApplicable, StepFailed
 
-_ELSEWHERE = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
-"""Where programs may write, since nobody takes that for data."""
-_MOST_FILES = 1000
+_NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
+"""Directories that nodes may write to, since they do not hold data."""
+_MAX_FILES_PER_PATH = 1000
 
 
-async def data(bench: Bench) -> str:
+async def check_data_directory(fixture: Fixture) -> str:
     """Look for files that nodes have written outside of their directories."""
-    environment = bench.environment
+    environment = fixture.environment
     if environment.name != LocalEnvironment.name:
-        raise Absent("each node has a disk of its own")
+        raise NotApplicable("each node has its own disk")
     for node in environment.nodes:
         listeners = (await environment.observe(node)).get(PortUse).listeners
-        found = [path for one in listeners if one.pid for path in _open_files(one.pid)]
-        for path in [*found, *_written_since(bench.began_s, _named(bench, node))]:
-            if not path.startswith((environment.location(node).directory, *_ELSEWHERE)):
-                raise Change(f"{node} writes to {path}, where other nodes and later runs find it: use `node.data`")
-    return "nodes write to their own directories"
+        open_files = [path for listener in listeners if listener.pid for path in _open_files(listener.pid)]
+        for path in [*open_files, *_files_written_since(fixture.began_s, _configured_paths(fixture, node))]:
+            if not path.startswith((environment.location(node).directory, *_NON_DATA_DIRECTORIES)):
+                raise StepFailed(f"{node} writes to {path}, shared with other nodes and later runs; use `node.data`")
+    return "nodes write only to their own directories"
 
 
 def _open_files(pid: int) -> Iterator[str]:
-    """Yield the files that a process may write to."""
+    """Yield the files that a process has open for writing."""
     with suppress(OSError):  # it has ended, or belongs to another user
         for number in os.listdir(f"/proc/{pid}/fd"):
             path = os.readlink(f"/proc/{pid}/fd/{number}")
@@ -47,23 +47,23 @@ def _open_files(pid: int) -> Iterator[str]:
                 yield path
 
 
-def _named(bench: Bench, node: Node) -> set[str]:
-    """Return the paths in what the adapter gives a node: its command, its variables and its files."""
-    nodes = [bench.environment.location(one) for one in bench.environment.nodes]
-    place, system = bench.environment.location(node), bench.system
+def _configured_paths(fixture: Fixture, node: Node) -> set[str]:
+    """Return the absolute paths mentioned in the node's command, environment variables and generated files."""
+    nodes = [fixture.environment.location(name) for name in fixture.environment.nodes]
+    location, system = fixture.environment.location(node), fixture.system
     texts = [
-        *system.command(place, nodes),
-        *system.variables(place, nodes).values(),
-        *system.files(place, nodes).values(),
+        *system.command(location, nodes),
+        *system.variables(location, nodes).values(),
+        *system.files(location, nodes).values(),
     ]
     return {path for text in texts for path in re.findall(r"(?<![\w./:])/(?:tmp|var|srv|opt|home|data)/[\w./-]+", text)}
 
 
-def _written_since(began_s: float, paths: set[str]) -> Iterator[str]:
-    """Yield the files there, or below, that were written after that time."""
+def _files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:
+    """Yield the files at or below these paths that were modified after `began_s`."""
     for path in sorted(paths):
         below = (os.path.join(folder, name) for folder, _, names in os.walk(path) for name in names)
-        for file in [path] if os.path.isfile(path) else islice(below, _MOST_FILES):
+        for file in [path] if os.path.isfile(path) else islice(below, _MAX_FILES_PER_PATH):
             with suppress(OSError):  # it is gone
                 if os.stat(file).st_mtime > began_s:
                     yield file

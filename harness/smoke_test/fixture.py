@@ -1,4 +1,4 @@
-"""What the steps of a trial share: a cluster, clients whose errors are told with their place, and how a step ends."""
+"""The cluster and clients that the smoke test's steps share, and the exceptions by which a step ends."""
 
 from __future__ import annotations
 
@@ -8,32 +8,36 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.base import System, place_of
+from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
 from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.user_client import UnrecordableResult, is_timeout
 from splitbrain.harness.test import Test
 
-CALL_S = 3.0
-"""How long a call may take here. A run allows less, which a step of its own tells."""
+CALL_TIMEOUT_S = 3.0
+"""The timeout of client calls in the smoke test. A run allows less, which the `write` step checks."""
 
 _FIRST_KEY = 1_000_000
-"""The keys before it are left to the clients that compete."""
+"""Lower keys are reserved for the `compete` step."""
 
 
-class Change(Exception):  # noqa: N818 - a finding
-    """Something is wrong: the message says what, and what would be right."""
+class StepFailed(Exception):  # noqa: N818 - a finding
+    """The adapter has a problem. The message describes it and says how to fix it."""
 
 
-class Untried(Exception):  # noqa: N818 - a finding
-    """The step could not be made, so nobody knows."""
+class StepSkipped(Exception):  # noqa: N818 - a finding
+    """The step could not be run, or was inconclusive."""
 
 
-class Absent(Exception):  # noqa: N818 - a finding
-    """The adapter does not have what the step is about, and need not."""
+class NotApplicable(Exception):  # noqa: N818 - a finding
+    """The step tests an optional feature that the adapter does not use."""
 
 
-class Bench:
-    """A cluster with a client for each node. `compete` has several clients work at once, and returns what they saw."""
+class Fixture:
+    """A cluster with one client per node, and the state that steps pass on to later steps.
+
+    `run_concurrent_clients` runs the workload briefly and returns its history.
+    """
 
     def __init__(
         self, test: Test, environment: Environment, system: System, compete: Callable[[], Awaitable[Sequence[Event]]]
@@ -42,39 +46,39 @@ class Bench:
         self.environment = environment
         self.system = system
         self.cluster = Cluster(environment, system)
-        self.compete = compete
-        self.served_ns = 0
+        self.run_concurrent_clients = compete
+        self.ready_ns = 0
         """When the cluster began to serve."""
         self.versions: list[object] = []
-        """Those that updates of one key returned, in their order."""
+        """The versions returned by successive updates of one key."""
         self.last_written: tuple[int, object] | None = None
         self.examples: dict[str, Event] = {}
-        """An invocation of each kind that the workload has made."""
+        """One invocation of each operation type that the workload performed."""
         self._clients: dict[Node, Client] = {}
         origin = environment.origin
         self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
         self.began_s = origin.wall_ns / 1e9 if origin else 0.0
-        """When the trial began, as files have it."""
+        """The wall-clock time at which the smoke test began, for comparison with file modification times."""
 
     def new_key(self) -> int:
-        """Return a key that nobody has used."""
+        """Return an unused key."""
         self._key += 1
         return self._key
 
     async def call(self, node: Node, method: str, *arguments: object) -> object:
-        """Return what the node's client returns. Raises `Change` if it raises."""
+        """Call a method of the node's client and return the result. Converts its errors to `StepFailed`."""
         try:
-            return await self.attempt(node, method, *arguments)
+            return await self.call_unchecked(node, method, *arguments)
         except (Definite, Indefinite, UsageError) as error:
-            raise Change(f"`{method}` {self.told(error)}") from error
+            raise StepFailed(f"`{method}` {self.describe_error(error)}") from error
 
-    async def attempt(self, node: Node, method: str, *arguments: object) -> object:
-        """Return what the node's client returns, or raise what it raises."""
+    async def call_unchecked(self, node: Node, method: str, *arguments: object) -> object:
+        """Call a method of the node's client, and let its errors propagate."""
         return await (await self.client(node)).call(method, *arguments)
 
     async def client(self, node: Node) -> Client:
         if node not in self._clients:
-            self._clients[node] = self.system.open_client(self.environment, node, CALL_S)
+            self._clients[node] = self.system.open_client(self.environment, node, CALL_TIMEOUT_S)
             await self._clients[node].open()
         return self._clients[node]
 
@@ -83,25 +87,25 @@ class Bench:
             client.close()
         self._clients.clear()
 
-    def told(self, error: Exception, limit_s: float = CALL_S) -> str:
-        """Return how a call failed, with the line of the user's code."""
+    def describe_error(self, error: Exception, limit_s: float = CALL_TIMEOUT_S) -> str:
+        """Describe how a call failed, to follow the method's name in a message, with the line in the user's code."""
         if isinstance(error, UsageError):
             return f"failed: {error}"
-        if error.__cause__ is not None and str(error).startswith("returned"):
-            return f"{error}: return values as they were written"
-        if str(error) == "timed out":
-            return f"did not return within {limit_s:g} s: give its connections timeouts"
-        return f"raised {error}{self.place(error)}"
+        if isinstance(error, UnrecordableResult):
+            return f"{error}; return values exactly as they were written"
+        if is_timeout(error.__cause__):
+            return f"did not return within {limit_s:g} s; set timeouts on its connections"
+        return f"raised {error}{self.error_location(error)}"
 
-    def place(self, error: BaseException) -> str:
+    def error_location(self, error: BaseException) -> str:
         """Return the line of the user's code where a call failed, in parentheses."""
-        return place_of(error.__cause__ or error, type(self.system))
+        return format_error_location(error.__cause__ or error, type(self.system))
 
 
-def bare(answer: object) -> object:
+def without_version(answer: object) -> object:
     """Return the value of an answer that may have a version."""
     return answer.value if isinstance(answer, Versioned) else answer
 
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     return short(repr(value), 60)

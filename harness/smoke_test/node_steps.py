@@ -1,4 +1,4 @@
-"""The steps of a trial that start, kill and pause nodes, and look at their ports from outside."""
+"""The smoke test steps that start, kill and pause nodes, and inspect their ports from outside."""
 
 from __future__ import annotations
 
@@ -8,227 +8,235 @@ from typing import TypeVar
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.concurrency import in_thread
-from splitbrain.harness.smoke_test.fixture import Bench, Change, Untried, bare, shown
+from splitbrain.harness.smoke_test.fixture import Fixture, StepFailed, StepSkipped, short_repr, without_version
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
-from splitbrain.harness.systems.cluster import FOREGROUND
+from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, FormError
 
 T = TypeVar("T")
 
-_START_S = 60.0
-_QUIET_S = 30.0
-"""How long the nodes may print nothing new and still be taken for starting."""
-_SURE_S = 3.0
-"""How long a mistake must have been seen before it is told: a node that is starting looks much the same."""
-_ELECTION_S = 10.0
+_START_TIMEOUT_S = 60.0
+_MAX_SILENCE_S = 30.0
+"""Startup is abandoned if no node prints anything new for this long."""
+_CONFIRM_MISTAKE_S = 3.0
+"""How long a mistake must persist before it is reported, since a node that is still starting looks much the same."""
+_ELECTION_TIMEOUT_S = 10.0
 _NO_LEADER = "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
-_SETTLED_S = 3.0
-"""How long after it began to serve a node may still end because of how it was started."""
-_LOOK_S = 0.2
-_STATUS_S = 0.5
-_PAUSED_S = 1.0
-_RECOVERY_S = 15.0
+_CHILD_HINT = "start it as a child of `command`"
+_MIN_UPTIME_S = 3.0
+"""How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
+_POLL_S = 0.2
+_STATUS_TIMEOUT_S = 0.5
+_PAUSED_CALL_TIMEOUT_S = 1.0
+_RECOVERY_TIMEOUT_S = 15.0
 
-MISTAKES = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
-_NAMES = tuple(f"{mistake.__name__}:" for mistake in MISTAKES)
-
-
-async def start(bench: Bench) -> str:
-    """Wait until the cluster serves, or until it is clear that it will not, and why."""
-    began_ns = bench.environment.now_ns()
-    if problem := await bench.cluster.form(_START_S, _Patience(bench).is_over):
-        raise Change(problem)
-    bench.served_ns = bench.environment.now_ns()
-    return f"{len(bench.test.nodes)} nodes serve after {(bench.served_ns - began_ns) / 1e9:.1f} s"
+PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 
 
-class _Patience:
-    """Watches a cluster that does not serve yet."""
+async def check_start(fixture: Fixture) -> str:
+    """Wait until the cluster is healthy, or until it is clear why it will not be."""
+    began_ns = fixture.environment.now_ns()
+    if problem := await fixture.cluster.form(_START_TIMEOUT_S, _StartupWatcher(fixture).should_give_up):
+        raise StepFailed(problem)
+    fixture.ready_ns = fixture.environment.now_ns()
+    return f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
 
-    def __init__(self, bench: Bench) -> None:
-        self._bench = bench
-        self._words: Mapping[Node, str | None] = {}
-        self._words_ns = self._mistake_ns = bench.environment.now_ns()
+
+class _StartupWatcher:
+    """Watches a starting cluster, and decides when to stop waiting for it."""
+
+    def __init__(self, fixture: Fixture) -> None:
+        self._fixture = fixture
+        self._last_lines: Mapping[Node, str | None] = {}
+        self._last_output_ns = self._mistake_ns = fixture.environment.now_ns()
         self._mistake: str | None = None
 
-    async def is_over(self, problem: str) -> bool:
-        """Return whether nothing happens any more. Raises `Change` if a mistake in the adapter is to blame."""
-        environment = self._bench.environment
-        words = await environment.on_all(environment.nodes, environment.last_words)
-        mistake = f"`form` raised {problem}" if problem.startswith(_NAMES) else await _mistake(self._bench)
+    async def should_give_up(self, problem: str) -> bool:
+        """Return whether the nodes have been silent for too long. Raises `StepFailed` for a mistake in the adapter."""
+        environment = self._fixture.environment
+        last_lines = await environment.on_all(environment.nodes, environment.last_words)
+        is_bug_in_form = isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS
+        mistake = f"`form` raised {problem}" if is_bug_in_form else await _diagnose_startup(self._fixture)
         now_ns = environment.now_ns()
-        if words != self._words:
-            self._words, self._words_ns = words, now_ns
+        if last_lines != self._last_lines:
+            self._last_lines, self._last_output_ns = last_lines, now_ns
         if mistake != self._mistake:
             self._mistake, self._mistake_ns = mistake, now_ns
-        sure_s = _ELECTION_S if mistake == _NO_LEADER else _SURE_S
-        if mistake is not None and now_ns - self._mistake_ns > sure_s * 1e9:
-            raise Change(mistake)
-        return now_ns - self._words_ns > _QUIET_S * 1e9
+        confirm_s = _ELECTION_TIMEOUT_S if mistake == _NO_LEADER else _CONFIRM_MISTAKE_S
+        if mistake is not None and now_ns - self._mistake_ns > confirm_s * 1e9:
+            raise StepFailed(mistake)
+        return now_ns - self._last_output_ns > _MAX_SILENCE_S * 1e9
 
 
-async def _mistake(bench: Bench) -> str | None:
-    """Return what keeps the cluster from serving, if that is a mistake in the adapter."""
+async def _diagnose_startup(fixture: Fixture) -> str | None:
+    """Return the mistake in the adapter that keeps the cluster from becoming healthy, or None if none is found."""
     statuses = {}
-    for node in bench.test.nodes:
-        answer = await _status(bench, node)
+    for node in fixture.test.nodes:
+        answer = await _query_status(fixture, node)
         if isinstance(answer, str):
             return answer
         if answer is None:
-            return await _elsewhere(bench, node)
+            return await _diagnose_wrong_address(fixture, node)
         statuses[node] = answer
     leaders = [node for node, status in statuses.items() if status.leads]
-    if not bench.system.has_leader:
+    if not fixture.system.has_leader:
         return None
     if not leaders:
         return _NO_LEADER
-    strays = {node: status.leader for node, status in statuses.items() if status.leader != leaders[0]}
-    if len(leaders) == 1 and strays:
-        node, named = next(iter(strays.items()))
-        right = f"`NodeStatus.leader` must name the node that leads, here {shown(leaders[0])}"
-        return f"{node} reports the leader {shown(named)}: {right}"
+    not_following = {node: status.leader for node, status in statuses.items() if status.leader != leaders[0]}
+    if len(leaders) == 1 and not_following:
+        node, reported = next(iter(not_following.items()))
+        hint = f"`NodeStatus.leader` must name the node that leads, here {short_repr(leaders[0])}"
+        return f"{node} reports the leader {short_repr(reported)}: {hint}"
     return None
 
 
-async def _status(bench: Bench, node: Node) -> NodeStatus | str | None:
-    """Return what the node reports, what is wrong with the method that asks it, or None if there is no answer yet."""
-    environment, system = bench.environment, bench.system
-    if type(system).ask_status is not System.ask_status:  # its nodes are not asked by a method of the user's
-        return (await bench.cluster.statuses([node])).get(node)
-    nodes = [environment.location(one) for one in environment.nodes]
+async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None:
+    """Return the node's status, a message if the `status` method is faulty, or None if the node is not ready."""
+    environment, system = fixture.environment, fixture.system
+    if type(system).ask_status is not System.ask_status:  # the system does not use the `status` method
+        return (await fixture.cluster.statuses([node])).get(node)
+    nodes = [environment.location(name) for name in environment.nodes]
     try:
-        answer = await in_thread("status", lambda: system.status(environment.location(node), nodes), _STATUS_S)
-    except MISTAKES as error:
-        return f"`status` raised {type(error).__name__}: {error}{bench.place(error)}"
+        answer = await in_thread("status", lambda: system.status(environment.location(node), nodes), _STATUS_TIMEOUT_S)
+    except PROGRAMMING_ERRORS as error:
+        return f"`status` raised {type(error).__name__}: {error}{fixture.error_location(error)}"
     except Exception:  # noqa: BLE001 - the node is not ready
         return None
     if answer is not None and not isinstance(answer, NodeStatus):
-        return f"`status` returned {shown(answer)}: return a NodeStatus, or None while the node is not ready"
+        return f"`status` returned {short_repr(answer)}: return a NodeStatus, or None while the node is not ready"
     return answer
 
 
-async def _elsewhere(bench: Bench, node: Node) -> str | None:
-    """Return where the node listens, if it does, but not where it should."""
-    seen = (await bench.environment.observe(node)).get(PortUse)
-    if seen.listeners or not seen.elsewhere:
+async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> str | None:
+    """Return a message if the node listens only on another address or port than the expected one."""
+    port_use = (await fixture.environment.observe(node)).get(PortUse)
+    if port_use.listeners or not port_use.elsewhere:
         return None
-    place = bench.environment.location(node)
-    return f"{node} listens on {', '.join(seen.elsewhere)}, but clients need it on {place.address}:{place.port}"
+    location = fixture.environment.location(node)
+    return (
+        f"{node} listens on {', '.join(port_use.elsewhere)}, but clients need it on {location.address}:{location.port}"
+    )
 
 
-async def command(bench: Bench) -> str:
-    """See whether what `command` started is still there after a while."""
-    environment = bench.environment
+async def check_command(fixture: Fixture) -> str:
+    """Check that the process started by `command` is still running a few seconds after startup."""
+    environment = fixture.environment
     while all((running := await environment.on_all(environment.nodes, environment.running)).values()):
-        if environment.now_ns() > bench.served_ns + _SETTLED_S * 1e9:
-            return "it stays in the foreground"
-        await environment.sleep(_LOOK_S)
-    ended = next(node for node in environment.nodes if not running[node])
-    listeners, words = await _listeners(bench, ended), await environment.last_words(ended)
-    left = f" while {_names(listeners)} still listens on its port" if listeners else ""
-    last = f"; it last printed: {words}" if words else ""
-    if code := next((one.code for one in await environment.endings(ended)), 0):
-        port = environment.location(ended).port
-        taken = f", and port {port} is taken by {_names(listeners)}: stop that, or set another `port`"
-        raise Change(f"on {ended}, the program has ended with exit code {code}{taken if listeners else ''}{last}")
-    raise Change(f"on {ended}, the program has ended{left}: {FOREGROUND}{last}")
+        if environment.now_ns() > fixture.ready_ns + _MIN_UPTIME_S * 1e9:
+            return "the process stays in the foreground"
+        await environment.sleep(_POLL_S)
+    node = next(node for node in environment.nodes if not running[node])
+    listeners, last_line = await _listeners(fixture, node), await environment.last_words(node)
+    output = f"; it last printed: {last_line}" if last_line else ""
+    if code := next((ending.code for ending in await environment.endings(node)), 0):
+        port = environment.location(node).port
+        conflict = f", and port {port} is taken by {_format_listeners(listeners)}; stop that, or set another `port`"
+        raise StepFailed(f"the process of {node} exited with code {code}{conflict if listeners else ''}{output}")
+    leftover = f", but {_format_listeners(listeners)} still listens on its port" if listeners else ""
+    raise StepFailed(f"the process of {node} exited{leftover}; {MUST_STAY_IN_FOREGROUND}{output}")
 
 
-def _names(listeners: Sequence[Listener]) -> str:
-    return " and ".join(dict.fromkeys(map(str, listeners)))
+def _format_listeners(listeners: Sequence[Listener]) -> str:
+    return _join_names([*dict.fromkeys(map(str, listeners))])
 
 
-async def kill(bench: Bench) -> str:
-    """Kill the last node, look at its port, and see whether it comes back with what it had."""
-    environment, node = bench.environment, bench.test.nodes[-1]
-    _require(bench, Capability.KILL)
-    if not (before := await _listeners(bench, node)):
-        raise Change(f"nobody listens on {environment.location(node).port}: set `port` to that of the service")
+def _join_names(names: Sequence[str]) -> str:
+    """Return `n1`, `n1 and n2`, or `n1, n2 and n3`."""
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
+
+
+async def check_kill(fixture: Fixture) -> str:
+    """Kill the last node, check that its port closes, restart it, and check that it still has its data."""
+    environment, node = fixture.environment, fixture.test.nodes[-1]
+    _require_capability(fixture, Capability.KILL)
+    if not await _listeners(fixture, node):
+        raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
     await environment.kill(node)
-    if left := await _listeners(bench, node):
-        raise Change(
-            f"{node} was killed, and {_names(left)} still listens on its port: start it as a child of `command`"
-        )
+    if survivors := _format_listeners(await _listeners(fixture, node)):
+        raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
     await environment.start(node)
-    if problem := await bench.cluster.wait_healthy(_RECOVERY_S):
-        raise Change(f"{node} was killed and started again on its data, but then: {problem}")
-    bench.close()  # its connections are gone
-    gone = f"nobody listened on the port of {node} any more, where {_names(before)} had been"
-    if bench.last_written is None:
-        return f"{gone}, and it came back"
-    key, value = bench.last_written
-    if (found := bare(await _once_served(bench, lambda: bench.call(node, "read", key)))) != value:
-        lost = f"{node} was killed and started again, and then `read` returned {shown(found)} for {shown(value)}"
-        raise Change(f"{lost}: keep data in `node.data`, and write it before you answer")
-    return f"{gone}, and it came back with its data"
+    if problem := await fixture.cluster.wait_healthy(_RECOVERY_TIMEOUT_S):
+        raise StepFailed(f"the cluster did not recover after {node} was killed and restarted: {problem}")
+    fixture.close()  # the connections to the killed node are broken
+    if fixture.last_written is None:
+        return f"{node} was killed and restarted"
+    key, value = fixture.last_written
+    actual = without_version(await _retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
+    if actual != value:
+        loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
+        raise StepFailed(f"{loss}; store data in `node.data`, and write it before replying")
+    return f"{node} was killed and restarted with its data"
 
 
-async def _once_served(bench: Bench, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
-    deadline_ns = bench.environment.now_ns() + int(_RECOVERY_S * 1e9)
-    while bench.environment.now_ns() < deadline_ns:
+async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Retry a failing attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
+    deadline_ns = fixture.environment.now_ns() + int(_RECOVERY_TIMEOUT_S * 1e9)
+    while fixture.environment.now_ns() < deadline_ns:
         try:
             return await attempt()
-        except Change:
-            await bench.environment.sleep(_LOOK_S)
+        except StepFailed:
+            await fixture.environment.sleep(_POLL_S)
     return await attempt()
 
 
-async def _listeners(bench: Bench, node: Node) -> Sequence[Listener]:
-    return (await bench.environment.observe(node)).get(PortUse).listeners
+async def _listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
+    return (await fixture.environment.observe(node)).get(PortUse).listeners
 
 
-async def pause(bench: Bench) -> str:
-    """Pause every node, see whether all who listen on their ports are stopped, and write meanwhile."""
-    environment = bench.environment
-    _require(bench, Capability.PAUSE)
+async def check_pause(fixture: Fixture) -> str:
+    """Pause the nodes, check that every process on their ports is stopped, and attempt a write meanwhile."""
+    environment = fixture.environment
+    _require_capability(fixture, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
-    may_write = not environment.is_formed and bench.last_written is not None
-    writer = await _once_served(bench, lambda: _writer(bench)) if may_write else None
+    may_write = not environment.is_formed and fixture.last_written is not None
+    writer = await _retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
     await environment.on_all(nodes, environment.pause)
     try:
-        seen = await environment.on_all(nodes, environment.observe)
-        for node, one in seen.items():
-            if not one.paused:
-                awake = _names([listener for listener in one.get(PortUse).listeners if not listener.is_stopped])
-                raise Change(
-                    f"{node} was paused, but {awake or 'a part of it'} went on: start it as a child of `command`"
+        observations = await environment.on_all(nodes, environment.observe)
+        for node, observation in observations.items():
+            if not observation.paused:
+                awake = _format_listeners(
+                    [listener for listener in observation.get(PortUse).listeners if not listener.is_stopped]
                 )
+                raise StepFailed(f"{node} was paused, but {awake or 'a part of it'} kept running; {_CHILD_HINT}")
         if writer is not None:
-            await _write_in_vain(bench, writer)
+            await _check_write_while_paused(fixture, writer)
     finally:
         await environment.on_all(nodes, environment.resume)
         if writer is not None:
             writer.close()
-    if problem := await bench.cluster.wait_healthy(_RECOVERY_S):
-        raise Change(f"{' and '.join(nodes)} paused for a moment, but then: {problem}")
-    return f"everybody who listens on the port of {' and '.join(nodes)} stopped, and went on"
+    if problem := await fixture.cluster.wait_healthy(_RECOVERY_TIMEOUT_S):
+        raise StepFailed(f"the cluster did not recover after pausing {_join_names(nodes)}: {problem}")
+    return f"{_join_names(nodes)} stopped and resumed"
 
 
-async def _writer(bench: Bench) -> Client:
-    """Return a client that is connected."""
-    writer = bench.system.open_client(bench.environment, bench.test.nodes[0], _PAUSED_S)
+async def _open_writer(fixture: Fixture) -> Client:
+    """Return a new client that has completed a read, and is therefore connected."""
+    writer = fixture.system.open_client(fixture.environment, fixture.test.nodes[0], _PAUSED_CALL_TIMEOUT_S)
     try:
         await writer.open()
-        await writer.call("read", bench.new_key())
+        await writer.call("read", fixture.new_key())
     except (Definite, Indefinite) as error:
         writer.close()
-        raise Change(f"a new client failed: `read` {bench.told(error, _PAUSED_S)}") from error
+        raise StepFailed(
+            f"a new client failed: `read` {fixture.describe_error(error, _PAUSED_CALL_TIMEOUT_S)}"
+        ) from error
     return writer
 
 
-async def _write_in_vain(bench: Bench, writer: Client) -> None:
-    """Write to nodes that cannot answer: whether that took place is unknown, and nothing else."""
+async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
+    """Check that a write to paused nodes ends as indeterminate, not as a success or a definite failure."""
     try:
-        answer = await writer.call("write", bench.new_key(), 1)
+        answer = await writer.call("write", fixture.new_key(), 1)
     except Indefinite:
         return
     except Definite as error:
-        may = "for proof that nothing happened, but the node may carry it out later"
-        raise Change(f"while every node was paused, `write` ended in {error}: `definite` takes that {may}") from error
-    raise Change(f"`write` returned {shown(answer)} while every node was paused: let exceptions through")
+        hint = "remove that exception from `definite`, since the node may still apply the write"
+        raise StepFailed(f"`write` failed with {error} while all nodes were paused; {hint}") from error
+    raise StepFailed(f"`write` returned {short_repr(answer)} while all nodes were paused; do not catch errors")
 
 
-def _require(bench: Bench, capability: Capability) -> None:
-    if capability not in bench.environment.capabilities - bench.system.lacks:
-        raise Untried(f"not possible on {bench.environment.name}")
+def _require_capability(fixture: Fixture, capability: Capability) -> None:
+    if capability not in fixture.environment.capabilities - fixture.system.lacks:
+        raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")

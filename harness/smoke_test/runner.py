@@ -1,6 +1,6 @@
-"""The order of a trial's steps, and what each found.
+"""Run the steps of the smoke test in order, and collect their results.
 
-A step that needs another one is only tried if that was right. So the first mistake is named, not what follows from it.
+A step is skipped if a step that it depends on did not pass, so that only the root cause is reported.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.runner import Session
 from splitbrain.harness.smoke_test import client_steps, data_directory_step, node_steps
-from splitbrain.harness.smoke_test.fixture import Absent, Bench, Change, Untried
+from splitbrain.harness.smoke_test.fixture import Fixture, NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.adapter_errors import BrokenClients
 from splitbrain.harness.systems.base import System
@@ -28,15 +28,21 @@ from splitbrain.harness.workloads import WORKLOADS
 
 
 class Outcome(StrEnum):
+    """The outcome of a step. The values are those of `--json`."""
+
     RIGHT = "right"
     CHANGE = "change"
     UNTRIED = "not tried"
     ABSENT = "none"
-    """There was nothing to try, and need not be."""
+
+    @property
+    def label(self) -> str:
+        """The word that is printed before a step's message."""
+        return {"right": "ok", "change": "failed", "not tried": "skipped", "none": "n/a"}[self]
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """What a step found, in a sentence: what is right, what to change, or why nobody knows."""
+    """The outcome of a step, with a sentence that says what passed, what to fix, or why the step was skipped."""
 
     step: str
     outcome: Outcome
@@ -44,39 +50,39 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 class Step(NamedTuple):
-    """`needs` are steps that must have been right; `calls` the methods that the workload must call."""
+    """A step runs only if the steps in `needs` passed and the workload uses all client methods in `calls`."""
 
     name: str
-    make: Callable[[Bench], Awaitable[str]]
+    run: Callable[[Fixture], Awaitable[str]]
     needs: Sequence[str] = ()
     calls: frozenset[str] = frozenset()
 
 
 STEPS = (
-    Step("start", node_steps.start),
-    Step("read", client_steps.read, ("start",), frozenset({"read"})),
-    Step("write", client_steps.write, ("start",), frozenset({"write"})),
-    Step("read back", client_steps.read_back, ("read", "write"), frozenset({"read", "write"})),
-    Step("cas", client_steps.cas, ("read",), frozenset({"read", "cas"})),
-    Step("versions", client_steps.versions, ("read back",), frozenset({"read", "write"})),
-    Step("compete", client_steps.compete, ("start", "read", "write")),
-    Step("data", data_directory_step.data, ("start",)),
-    Step("close", client_steps.close, ("start",)),
-    Step("command", node_steps.command, ("start",)),
-    Step("kill", node_steps.kill, ("command",)),
-    Step("pause", node_steps.pause, ("command",)),
-    Step("errors", client_steps.errors, ("start", "read", "write")),
+    Step("start", node_steps.check_start),
+    Step("read", client_steps.check_read, ("start",), frozenset({"read"})),
+    Step("write", client_steps.check_write, ("start",), frozenset({"write"})),
+    Step("read back", client_steps.check_read_back, ("read", "write"), frozenset({"read", "write"})),
+    Step("cas", client_steps.check_cas, ("read",), frozenset({"read", "cas"})),
+    Step("versions", client_steps.check_versions, ("read back",), frozenset({"read", "write"})),
+    Step("compete", client_steps.check_concurrent_clients, ("start", "read", "write")),
+    Step("data", data_directory_step.check_data_directory, ("start",)),
+    Step("close", client_steps.check_close, ("start",)),
+    Step("command", node_steps.check_command, ("start",)),
+    Step("kill", node_steps.check_kill, ("command",)),
+    Step("pause", node_steps.check_pause, ("command",)),
+    Step("errors", client_steps.check_errors, ("start", "read", "write")),
 )
 
 _COMPETE_S = 1.5
-_NODES = 3
-"""With so many, several clients write to the same key."""
-_SERVE_S = 3.0
-"""How long each key may take to be served afterwards: some workloads are judged by what is left."""
+_MIN_NODES_FOR_PACE = 3
+"""The workload is paced as for at least this many nodes, so that several clients write to the same key."""
+_FINAL_READS_S = 3.0
+"""The time allowed for the final operations, on which the checks of some workloads depend."""
 
 
-class Trial(Session):
-    """A session whose phases are the steps. Each finding is told at once."""
+class SmokeTest(Session):
+    """A session that runs the steps instead of the phases of a test, and reports each result immediately."""
 
     def __init__(
         self,
@@ -84,81 +90,83 @@ class Trial(Session):
         environment: Environment,
         system: System,
         directory: RunDirectory,
-        tell: Callable[[Finding], None],
+        on_result: Callable[[Finding], None],
     ) -> None:
         super().__init__(test, environment, system, directory, HistoryFile(directory.history))
-        self.found: dict[str, Finding] = {}
-        self.under_way = STEPS[0]
-        self._tell = tell
+        self.results: dict[str, Finding] = {}
+        self.current_step = STEPS[0]
+        self._on_result = on_result
 
-    async def _phases(self) -> None:
-        bench = Bench(self.test, self.environment, self.system, self._compete)
+    async def _run_phases(self) -> None:
+        fixture = Fixture(self.test, self.environment, self.system, self._compete)
         called = {*WORKLOADS.find(self.test.workload).calls}
         try:
             for step in STEPS:
                 if step.calls <= called:
-                    self.under_way = step
-                    self.tell(await self._finding(step, bench))
+                    self.current_step = step
+                    self.record(await self._run_step(step, fixture))
         finally:
-            bench.close()
+            fixture.close()
             await self.system.finish()
 
-    def tell(self, finding: Finding) -> None:
-        self.found[finding.step] = finding
-        self._tell(finding)
+    def record(self, finding: Finding) -> None:
+        self.results[finding.step] = finding
+        self._on_result(finding)
 
-    async def _finding(self, step: Step, bench: Bench) -> Finding:
-        wrong = [need for need in step.needs if need in self.found and self.found[need].outcome is not Outcome.RIGHT]
-        if wrong:
-            return Finding(step.name, Outcome.UNTRIED, f"first, `{wrong[0]}` must be right")
+    async def _run_step(self, step: Step, fixture: Fixture) -> Finding:
+        failed_needs = [
+            need for need in step.needs if need in self.results and self.results[need].outcome is not Outcome.RIGHT
+        ]
+        if failed_needs:
+            return Finding(step.name, Outcome.UNTRIED, f"`{failed_needs[0]}` must pass first")
         try:
-            return Finding(step.name, Outcome.RIGHT, await step.make(bench))
-        except Change as change:
-            return Finding(step.name, Outcome.CHANGE, await self._cause(step, bench) or str(change))
-        except Untried as reason:
+            return Finding(step.name, Outcome.RIGHT, await step.run(fixture))
+        except StepFailed as failure:
+            return Finding(step.name, Outcome.CHANGE, await self._describe_node_exit(step, fixture) or str(failure))
+        except StepSkipped as reason:
             return Finding(step.name, Outcome.UNTRIED, str(reason))
-        except Absent as reason:
+        except NotApplicable as reason:
             return Finding(step.name, Outcome.ABSENT, str(reason))
 
-    async def _cause(self, step: Step, bench: Bench) -> str | None:
-        """Return that a node has ended, if that is why a later step went wrong."""
-        if step not in (STEPS[0], STEPS[-1]):  # the last one kills them
+    async def _describe_node_exit(self, step: Step, fixture: Fixture) -> str | None:
+        """If a node has exited, describe that, since it is the likely cause of the step's failure."""
+        if step not in (STEPS[0], STEPS[-1]):  # the last step kills the nodes itself
             try:
-                await node_steps.command(bench)
-            except Change as ended:
+                await node_steps.check_command(fixture)
+            except StepFailed as ended:
                 return str(ended)
         return None
 
     async def _compete(self) -> Sequence[Event]:
-        """Return what several clients saw who worked at the same time."""
-        workers = [self._worker(thread) for thread in range(self.test.concurrency)]
-        driver = self._driver(workers)
-        pace = replace(self._pace, nodes=max(_NODES, len(self.test.nodes)))
+        """Run the workload briefly with concurrent clients, and return the history."""
+        workers = [self._create_worker(thread) for thread in range(self.test.concurrency)]
+        driver = self._create_driver(workers)
+        pace = replace(self._pace, nodes=max(_MIN_NODES_FOR_PACE, len(self.test.nodes)))
         await driver.drive(TimeLimit(_COMPETE_S, self._workload.generator(pace)))
-        await self._serve_all(driver, self._after_ns(_SERVE_S))
+        await self._request_all_keys(driver, self._deadline_ns(_FINAL_READS_S))
         for worker in workers:
             worker.close()
         return self.recorder.events()
 
 
-def run_trial(
-    test: Test, environment: Environment, system: System, directory: RunDirectory, tell: Callable[[Finding], None]
+def run_smoke_test(
+    test: Test, environment: Environment, system: System, directory: RunDirectory, on_result: Callable[[Finding], None]
 ) -> Sequence[Finding]:
-    """Make the trial and return its findings, of which `tell` hears as they are made.
+    """Run the smoke test and return the result of each step. `on_result` is called with each as it completes.
 
-    Raises `EnvironmentFailure` if a machine broke.
+    Raises `EnvironmentFailure` if a machine fails.
     """
-    trial = Trial(test, environment, system, directory, tell)
+    smoke_test = SmokeTest(test, environment, system, directory, on_result)
     try:
-        environment.run(trial.execute)
-    except (BrokenClients, UsageError) as wrong:
-        trial.tell(Finding(trial.under_way.name, Outcome.CHANGE, str(wrong)))
+        environment.run(smoke_test.execute)
+    except (BrokenClients, UsageError) as error:
+        smoke_test.record(Finding(smoke_test.current_step.name, Outcome.CHANGE, str(error)))
     except KeyboardInterrupt:
-        if trial.left is not None:
-            raise Interrupted(f"some processes may still be running: {trial.left}") from None
+        if smoke_test.leftovers is not None:
+            raise Interrupted(f"some processes may still be running: {smoke_test.leftovers}") from None
         raise
     finally:
-        trial.close_history()
-    if trial.findings.failure is not None:
-        raise EnvironmentFailure(trial.findings.failure)
-    return list(trial.found.values())
+        smoke_test.close_history()
+    if smoke_test.findings.failure is not None:
+        raise EnvironmentFailure(smoke_test.findings.failure)
+    return list(smoke_test.results.values())

@@ -1,4 +1,4 @@
-"""What runs on the nodes: the systems under test, by name."""
+"""The registry of systems under test."""
 
 from __future__ import annotations
 
@@ -21,3 +21,8 @@ SYSTEMS: OpenRegistry[System] = OpenRegistry(
         "nats": "splitbrain.harness.systems.nats:Nats",
     },
 )
+
+
+def can_simulate(name: str) -> bool:
+    """Return whether the name is that of a built-in system which runs in the simulator. Imports no user code."""
+    return name in SYSTEMS and SYSTEMS[name].supports_simulation

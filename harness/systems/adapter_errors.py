@@ -1,4 +1,4 @@
-"""Programming mistakes in clients: if the first calls all end in one, there is no point in a whole run."""
+"""Abort a run early if the first client calls all fail with the same kind of programming error."""
 
 from __future__ import annotations
 
@@ -10,56 +10,57 @@ from pathlib import Path
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 
-MISTAKES = (TypeError, AttributeError, NameError, ImportError)
+PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError)
 
-_FEW = 10
-_MANY = 30
-"""How many calls there must be if all are of one method: it may work once others have been called."""
+_MAX_STREAK_OVERALL = 10
+_MAX_STREAK_PER_METHOD = 30
+"""A single method gets more attempts, since it may begin to work once other methods have been called."""
 
 NO_CLIENT = "client"
-"""What failed if there is no client whose methods could be called."""
+"""The method name under which a failure to create a client is recorded."""
 
 
 class BrokenClients(EnvironmentFailure):
-    """No client can do its work, so there is nothing to test."""
+    """All clients fail with a programming error, so there is nothing to test."""
 
 
 class _Streak:
-    """Counts calls from the first one on, as long as all end in the same kind of mistake."""
+    """Counts calls for as long as all of them, from the first on, raise the same kind of programming error."""
 
     def __init__(self) -> None:
         self._kinds: set[type[Exception] | None] = set()
         self._count = 0
 
-    def after(self, error: BaseException | None) -> int:
-        self._kinds.add(next((kind for kind in MISTAKES if isinstance(error, kind)), None))
+    def add(self, error: BaseException | None) -> int:
+        """Record the outcome of a call. Return the length of the streak, or 0 once it is broken."""
+        self._kinds.add(next((kind for kind in PROGRAMMING_ERRORS if isinstance(error, kind)), None))
         self._count += 1
         return self._count if len(self._kinds) == 1 and None not in self._kinds else 0
 
 
-class FirstCalls:
-    """Watches the first calls of all clients, together and by method."""
+class EarlyErrorDetector:
+    """Tracks the first calls of all clients, both overall and per method."""
 
     def __init__(self) -> None:
         self._all = _Streak()
         self._methods: defaultdict[str, _Streak] = defaultdict(_Streak)
 
-    def note(self, method: str, error: BaseException | None, called: object) -> None:
-        """Learn how a call of `called` ended. Raises `BrokenClients` if all have ended in the same mistake."""
-        together, alone = self._all.after(error), self._methods[method].after(error)
-        is_general = together >= _FEW and (len(self._methods) > 1 or method == NO_CLIENT)
-        if error is not None and (is_general or (alone >= _MANY and method != NO_CLIENT)):
-            calls = f"{together} calls of clients" if is_general else f"{alone} calls of `{method}`"
-            mistake = f"{type(error).__name__}: {short(str(error))} ({_place(error, called)})"
+    def record(self, method: str, error: BaseException | None, function: object) -> None:
+        """Record the outcome of a call. Raises `BrokenClients` if the first calls all raised the same error type."""
+        overall_streak, method_streak = self._all.add(error), self._methods[method].add(error)
+        is_general = overall_streak >= _MAX_STREAK_OVERALL and (len(self._methods) > 1 or method == NO_CLIENT)
+        if error is not None and (is_general or (method_streak >= _MAX_STREAK_PER_METHOD and method != NO_CLIENT)):
+            calls = f"{overall_streak} calls of clients" if is_general else f"{method_streak} calls of `{method}`"
+            mistake = f"{type(error).__name__}: {short(str(error))} ({_locate_error(error, function)})"
             raise BrokenClients(f"the first {calls} all ended like this: {mistake}")
 
 
-def _place(error: BaseException, called: object) -> str:
-    """Return where the mistake is: in the user's own code if possible, else where that is defined."""
+def _locate_error(error: BaseException, function: object) -> str:
+    """Return `file:line` of the error: the innermost frame in user code, or else the definition of `function`."""
     installed = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib")), str(Path(__file__).parents[2]), "<")
     frames = [(frame.filename, frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]
-    own = [place for place in frames if not place[0].startswith(installed)]
-    if not own and (code := getattr(getattr(called, "func", called), "__code__", None)) is not None:
-        own = [(code.co_filename, code.co_firstlineno)]
-    file, line = (own or frames or [("an unknown file", 0)])[-1]
+    user_frames = [frame for frame in frames if not frame[0].startswith(installed)]
+    if not user_frames and (code := getattr(getattr(function, "func", function), "__code__", None)) is not None:
+        user_frames = [(code.co_filename, code.co_firstlineno)]
+    file, line = (user_frames or frames or [("an unknown file", 0)])[-1]
     return f"{file}:{line}"

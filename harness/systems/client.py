@@ -1,4 +1,4 @@
-"""The contract of a client, and the outcomes of its calls."""
+"""The client protocol, and the results and exceptions of client calls."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from splitbrain.checkers.history import NEMESIS, Event
 
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
-    """The operation certainly did not happen; the message is a short code, as in the system's own table of errors."""
+    """The operation certainly did not take effect. The message is a short error code, such as the system's own."""
 
 
 class Indefinite(Exception):  # noqa: N818
-    """The operation may have happened, may yet happen, or may not."""
+    """The outcome is indeterminate: the operation may have taken effect, may do so later, or never."""
 
 
 ANSWERS = frozenset({"mismatch", "refused"})
-"""Failures by which the system answered, so that the operation was tested."""
+"""The error codes that are regular replies of the system, so that the operation counts as tested."""
 
 
 def is_answer(event: Event) -> bool:
-    """Return whether this is the answer of the system to a client."""
+    """Return whether the event is a reply from the system to a client: a success, or one of `ANSWERS`."""
     return event.process != NEMESIS and (event.type == "ok" or event.error in ANSWERS)
 
 
 COUNTED, GROWING = "counted", "growing"
-"""What versions may be: the number of updates of the register, or anything that grows with each of them."""
+"""The kinds of versions: the number of updates of the register, or any number that grows with each update."""
 
 
 class Versioned(NamedTuple):
@@ -49,9 +49,9 @@ class Mismatch(msgspec.Struct, frozen=True):
 
 
 class Blocking(msgspec.Struct, frozen=True):
-    """Methods of clients that keep their event loop from everybody else, and for how many seconds at most.
+    """The client methods that blocked their event loop, each with the longest time in seconds.
 
-    If clients are not `apart`, on loops of their own, they only took turns.
+    `apart` means that each client got its own loop. Otherwise the clients effectively ran one at a time.
     """
 
     methods: Mapping[str, float] = {}

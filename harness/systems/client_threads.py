@@ -1,8 +1,8 @@
-"""Where the code of users' clients runs: in threads of its own, since the harness must go on whatever it does.
+"""Run user client code in separate threads, so that the harness keeps running whatever that code does.
 
-Calls that block get a thread for each client. The coroutines of all clients share one event loop, because clients may
-share what is tied to a loop, such as a pool of connections. But if a method blocks that loop, its clients only take
-turns, and what was recorded as concurrent was not. Then each client gets a loop of its own.
+Each client gets a thread for its blocking methods. The coroutines of all clients share one event loop, because clients
+may share objects that are bound to a loop, such as a connection pool. If a method blocks that loop, however, clients
+run one at a time, and operations recorded as concurrent were not. In that case each client gets its own loop.
 
 All threads are daemons, since a call that hangs must not keep the harness from exiting.
 """
@@ -23,17 +23,17 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-_BLOCKED_S = 0.001
-"""How long a step must keep the loop from all others to be noticed. One that sends or receives takes much less."""
+_MIN_BLOCKING_S = 0.001
+"""A coroutine step shorter than this never counts as blocking. A send or a receive takes much less."""
 
-_SURELY_BLOCKED_S = 0.015
-"""A step of this length blocks even if its method awaits something else for longer."""
+_ALWAYS_BLOCKING_S = 0.015
+"""A step of this length counts as blocking even if the method spends more time awaiting."""
 
-_COLLECT_AFTER = 700
-"""Python's own threshold, which the command line raises. Clients without `close` hold sockets until collected."""
+_GC_THRESHOLD = 700
+"""Python's default, which the command line raises. Clients without `close` hold their sockets until collected."""
 
-_LEAST_BLOCKED = 3
-"""How many calls of a method must have blocked before it is said to: one may have been held up by the machine."""
+_MIN_BLOCKING_CALLS = 3
+"""How many calls must block before a method counts as blocking. A single slow call may be due to machine load."""
 
 
 class ClientThread:
@@ -44,7 +44,7 @@ class ClientThread:
         self._is_running = False
 
     def submit(self, call: Callable[[], object]) -> Future[Any]:
-        """Make the call after those before it, and return the future of its result."""
+        """Queue the call, and return a future for its result."""
         if not self._is_running:
             self._is_running = True
             threading.Thread(target=self._run, name="client", daemon=True).start()
@@ -53,7 +53,7 @@ class ClientThread:
         return future
 
     def end(self) -> None:
-        """End the thread after all calls that it was given."""
+        """Stop the thread once all queued calls have finished."""
         self._calls.put(None)
 
     def _run(self) -> None:
@@ -64,11 +64,11 @@ class ClientThread:
             try:
                 future.set_result(call())
             except BaseException as error:  # noqa: BLE001 - handed to the caller
-                future.set_exception(_harmless(error))
+                future.set_exception(_to_ordinary_exception(error))
 
 
 async def in_client_thread(call: Callable[[], T], deadline_s: float) -> T:
-    """Return what the user's code returns, or raise what it raises. Nobody waits for it after the deadline."""
+    """Run user code in a new thread and return its result. After `deadline_s`, abandon it and raise `TimeoutError`."""
     thread = ClientThread()
     try:
         async with asyncio.timeout(deadline_s):
@@ -79,21 +79,21 @@ async def in_client_thread(call: Callable[[], T], deadline_s: float) -> T:
 
 
 class ClientLoop:
-    """An event loop in a thread of its own, from its first call on."""
+    """An event loop in its own thread, started on first use."""
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._has_ended = False
 
     def submit(self, call: Callable[[], Awaitable[Any]]) -> Future[Any]:
-        """Make the call and await its result on this loop, and return the future of that."""
+        """Run the coroutine that `call` returns on this loop, and return a future for its result."""
         if self._loop is None:
             self._loop = asyncio.new_event_loop()
             threading.Thread(target=self._run, args=(self._loop,), name="clients", daemon=True).start()
-        return asyncio.run_coroutine_threadsafe(_awaited(call), self._loop)
+        return asyncio.run_coroutine_threadsafe(_await_safely(call), self._loop)
 
     def end(self) -> None:
-        """End the loop, with all tasks that are left on it."""
+        """Stop the loop, abandoning its remaining tasks."""
         self._has_ended = True
         if self._loop is not None:
             with suppress(RuntimeError):  # it is closed already
@@ -107,24 +107,24 @@ class ClientLoop:
         loop.close()
 
 
-async def _awaited(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN401 - whatever the client returns
+async def _await_safely(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN401 - whatever the client returns
     try:
         return await call()
     except (Exception, asyncio.CancelledError):
         raise
     except BaseException as error:
-        raise _harmless(error) from error
+        raise _to_ordinary_exception(error) from error
 
 
-def _harmless(error: BaseException) -> Exception:
-    """Return the error itself, or another one for what would end more than the call, such as SystemExit."""
+def _to_ordinary_exception(error: BaseException) -> Exception:
+    """Wrap exceptions that would end more than the call, such as `SystemExit`, in a `RuntimeError`."""
     if isinstance(error, Exception) and not isinstance(error, StopIteration):
         return error
     return RuntimeError(f"the client raised {type(error).__name__}: {error}")
 
 
-class Steps:
-    """Awaits a coroutine, and measures its longest step: meanwhile, nothing else runs on its loop."""
+class TimedCoroutine:
+    """Awaits a coroutine and measures its longest step between two suspensions, during which it blocks its loop."""
 
     def __init__(self, call: Callable[[], Awaitable[Any]]) -> None:
         self._call = call
@@ -134,7 +134,7 @@ class Steps:
         self._took_s = 0.0
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        coroutine = _awaited(self._call)
+        coroutine = _await_safely(self._call)
         resume: Callable[[Any], Any] = coroutine.send
         value: Any = None
         began_s = self._began_s = time.monotonic()
@@ -158,7 +158,7 @@ class Steps:
         if (step_s := self._step_began_s) is not None and self._began_s is not None:
             now_s = time.monotonic()
             longest_s, took_s = max(longest_s, now_s - step_s), now_s - self._began_s
-        return longest_s if longest_s >= max(_BLOCKED_S, min(took_s / 2, _SURELY_BLOCKED_S)) else 0.0
+        return longest_s if longest_s >= max(_MIN_BLOCKING_S, min(took_s / 2, _ALWAYS_BLOCKING_S)) else 0.0
 
 
 class ClientLoops:
@@ -166,7 +166,7 @@ class ClientLoops:
 
     def __init__(self) -> None:
         self._thresholds = gc.get_threshold()
-        gc.set_threshold(_COLLECT_AFTER)
+        gc.set_threshold(_GC_THRESHOLD)
         self._shared = ClientLoop()
         self._calls: Counter[str] = Counter()
         self._blocked: dict[str, list[float]] = {}
@@ -176,13 +176,13 @@ class ClientLoops:
         self.are_apart = False
         """Whether each client has a loop of its own."""
 
-    def for_a_client(self) -> ClientLoop:
+    def loop_for_new_client(self) -> ClientLoop:
         return ClientLoop() if self.are_apart else self._shared
 
-    def note(self, method: str, steps: Steps, timed_out: bool) -> None:
-        """Learn from a call whether its method blocks. One call is enough if it did not even end in time."""
+    def record_call(self, method: str, coroutine: TimedCoroutine, timed_out: bool) -> None:
+        """Record whether a call blocked its loop. A single call marks the method as blocking if it also timed out."""
         self._calls[method] += 1
-        if blocked_s := steps.blocked_s():
+        if blocked_s := coroutine.blocked_s():
             self._blocked.setdefault(method, []).append(blocked_s)
             if timed_out:
                 self._stuck.add(method)
@@ -192,24 +192,28 @@ class ClientLoops:
     def blocking(self) -> dict[str, float]:
         """The methods that usually block their loop, and for how many seconds at most."""
         return {
-            method: max(found)
-            for method, found in self._blocked.items()
-            if method in self._stuck or (len(found) >= _LEAST_BLOCKED and 2 * len(found) > self._calls[method])
+            method: max(durations)
+            for method, durations in self._blocked.items()
+            if method in self._stuck
+            or (len(durations) >= _MIN_BLOCKING_CALLS and 2 * len(durations) > self._calls[method])
         }
 
-    def note_error(self, error: Exception) -> None:
-        """Let clients share a loop for good if they share something that is tied to one, as asyncio's errors say."""
+    def record_error(self, error: Exception) -> None:
+        """Return to one shared loop permanently if asyncio reports that clients share an object bound to a loop.
+
+        asyncio has no exception class for this, so its message has to be matched.
+        """
         if self.are_apart and isinstance(error, RuntimeError) and ("loop" in str(error) or "a task" in str(error)):
             self.are_apart, self._must_share = False, True
 
     def close(self, close: Callable[[], object], thread: ClientThread, loop: ClientLoop) -> None:
         """Call a client's `close` in its thread, and await the result on its loop if it is a coroutine."""
 
-        def closed() -> None:
+        def close_and_wait() -> None:
             if isawaitable(result := close()):
                 loop.submit(lambda: result).result()
 
-        future = thread.submit(closed)
+        future = thread.submit(close_and_wait)
         self._closing.add(future)
         future.add_done_callback(lambda _: self._closing.discard(future))
         future.add_done_callback(lambda _: self.end(loop))
@@ -219,7 +223,7 @@ class ClientLoops:
             loop.end()
 
     async def finish(self, limit_s: float) -> None:
-        """Wait until all clients are closed, but no longer than that, and end what they leave running."""
+        """Wait up to `limit_s` for all clients to close, then stop the shared loop."""
         waiting = ClientThread()
         closing = list(self._closing)
         await asyncio.wrap_future(waiting.submit(lambda: wait(closing, limit_s)))

@@ -1,4 +1,4 @@
-"""The cluster as a whole: what can be observed of its nodes, what they report, and whether it is healthy."""
+"""Form a cluster, observe its nodes, and wait until it is healthy."""
 
 from __future__ import annotations
 
@@ -9,21 +9,32 @@ import msgspec
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.signature import without_details
+from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
 
 _STATUS_TIMEOUT_S = 0.5
 _POLL_S = 0.1
 
-FOREGROUND = "`command` must stay in the foreground"
-"""What to tell whoever starts a daemon."""
+MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
+"""The hint for an adapter whose command starts a daemon and exits."""
+
+
+class FormError(str):
+    """The message of an exception that `System.form` raised, together with the type of the exception."""
+
+    error_type: type[Exception]
+
+    def __new__(cls, error: Exception) -> FormError:
+        message = super().__new__(cls, short(f"{type(error).__name__}: {error}"))
+        message.error_type = type(error)
+        return message
 
 
 class ClusterObservation(msgspec.Struct, frozen=True):
-    """A cluster at one moment.
+    """A snapshot of a cluster.
 
-    `nodes` is what the environment observes of each node, `statuses` what the nodes themselves report (only those that
-    were asked and answered), `heard` the links on which a probe arrived.
+    `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
+    answered. `heard` has the links on which a probe arrived.
     """
 
     time_ns: int
@@ -70,94 +81,103 @@ class Cluster(msgspec.Struct, frozen=True):
         """
         environment = self.environment
         nodes = await environment.on_all(environment.nodes, environment.observe)
-        running = [node for node, seen in nodes.items() if seen.pid is not None and not seen.paused]
+        running = [
+            node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
+        ]
         statuses = await self.statuses([node for node in running if asked is None or node in asked])
         return ClusterObservation(environment.now_ns(), nodes, statuses)
 
-    async def form(self, limit_s: float, is_hopeless: Callable[[str], Awaitable[bool]] | None = None) -> str | None:
-        """Join the started nodes into a cluster, and wait until it is healthy. Return None, or why it is not.
+    async def form(self, limit_s: float, should_give_up: Callable[[str], Awaitable[bool]] | None = None) -> str | None:
+        """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.
 
-        Nobody waits for a node that has exited: no fault was injected yet, so it would exit again. Nor does anybody
-        wait once `is_hopeless`, which is given the problem, says so.
+        Gives up at once if a node has exited: no fault has been injected yet, so the node would exit again. Also gives
+        up when `should_give_up` returns True for the current problem.
         """
         began_ns = self.environment.now_ns()
-        for attempt in (self._problem,) if self.environment.is_formed else (self._join, self._problem):
+        for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
             while (problem := await attempt()) is not None:
-                if exits := await self._exits():
-                    return f"the cluster did not form: {'; '.join([*exits, *await self._daemons()])}"
+                if exits := await self._describe_exits():
+                    return f"the cluster did not form: {'; '.join([*exits, *await self._daemon_hints()])}"
                 waited_s = (self.environment.now_ns() - began_ns) / 1e9
-                if waited_s >= limit_s or (is_hopeless is not None and await is_hopeless(problem)):
-                    details = [problem, *await self._last_words(self.environment.nodes, "last printed")]
+                if waited_s >= limit_s or (should_give_up is not None and await should_give_up(problem)):
+                    details = [problem, *await self._describe_last_output(self.environment.nodes, "last printed")]
                     return f"the cluster did not form within {min(waited_s, limit_s):.3g} s: {'; '.join(details)}"
                 await self.environment.sleep(_POLL_S)
         return None
 
     async def _join(self) -> str | None:
+        """Make one attempt to form the cluster. Return the error, or None on success."""
         try:
             await self.system.join(self.environment)
         except (UsageError, EnvironmentFailure):
             raise
         except Exception as error:  # noqa: BLE001 - the system's own code, which may need nodes that are not ready
-            return short(f"{type(error).__name__}: {error}")
+            return FormError(error)
         return None
 
-    async def _problem(self) -> str | None:
+    async def _check_health(self) -> str | None:
         return self.system.problem(self.environment.nodes, await self.statuses())
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
-        """Return None as soon as the cluster is healthy, and all nodes hold what the leader held at first.
+        """Wait until the cluster is healthy and every node has caught up with the leader's log.
 
-        After `limit_s`, return the reason why they do not. Raises `EnvironmentFailure` if the machine of a silent node
-        is lost, for which the cluster is not to blame.
+        Returns None on success, or the problem after `limit_s`. Raises `EnvironmentFailure` if the machine of a silent
+        node is lost, which is not the cluster's fault.
         """
-        nodes, goals = self.environment.nodes, dict[int, int]()
+        nodes, target_by_term = self.environment.nodes, dict[int, int]()
         deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
         while True:
             statuses = await self.statuses()
-            problem = self.system.problem(nodes, statuses) or _behind(statuses, goals)
+            problem = self.system.problem(nodes, statuses) or _find_lagging_nodes(statuses, target_by_term)
             if problem is None:
                 return None
             if self.environment.now_ns() >= deadline_ns:
-                return Problem.joined([problem, *await self._exits()])
+                return Problem.joined([problem, *await self._describe_exits()])
             await self.environment.sleep(_POLL_S)
 
-    async def _exits(self) -> list[Problem]:
+    async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""
         running = await self.environment.on_all(self.environment.nodes, self.environment.running)
-        return await self._last_words([node for node in running if not running[node]], "ended, and last printed")
+        return await self._describe_last_output(
+            [node for node in running if not running[node]], "ended, and last printed"
+        )
 
-    async def _daemons(self) -> list[str]:
-        """Return what to change if a node's command has ended without an error: what it has started may go on."""
+    async def _daemon_hints(self) -> list[str]:
+        """Return a hint if a node's command exited with status 0, which suggests that it started a daemon."""
         endings = await self.environment.on_all(self.environment.nodes, self.environment.endings)
-        return [FOREGROUND] if any(one.code == 0 for ended in endings.values() for one in ended) else []
+        return (
+            [MUST_STAY_IN_FOREGROUND]
+            if any(ending.code == 0 for node_endings in endings.values() for ending in node_endings)
+            else []
+        )
 
-    async def _last_words(self, nodes: Sequence[Node], what: str) -> list[Problem]:
-        """Return a line for each group of nodes that printed the same, with how each of them last ended."""
-        words = await self.environment.on_all(nodes, self.environment.last_words)
+    async def _describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
+        """Return a problem for each group of nodes with the same last line of output, including how they exited."""
+        last_lines = await self.environment.on_all(nodes, self.environment.last_words)
         endings = await self.environment.on_all(nodes, self.environment.endings)
         groups: dict[str, list[Node]] = {}
         for node in nodes:
-            groups.setdefault(short(words[node] or "nothing", 500), []).append(node)
+            groups.setdefault(short(last_lines[node] or "nothing", 500), []).append(node)
         return [
             Problem(
-                f"{', '.join(group)} {what}: {text}",
+                f"{', '.join(group)} {label}: {text}",
                 rule="and a node exited",
                 legacy_rule=f"ended and last printed {without_details(text)}".strip(),
-                endings=[endings[node][-1]._replace(words=words[node]) for node in group if endings[node]],
+                endings=[endings[node][-1]._replace(words=last_lines[node]) for node in group if endings[node]],
             )
             for text, group in groups.items()
         ]
 
 
-def _behind(statuses: Mapping[Node, NodeStatus], goals: dict[int, int]) -> Problem | None:
-    """Return which nodes lack entries of their leader; None if none does.
+def _find_lagging_nodes(statuses: Mapping[Node, NodeStatus], target_by_term: dict[int, int]) -> Problem | None:
+    """Return a problem that names the nodes whose logs are shorter than the leader's, or None.
 
-    `goals` keeps how long the leader's log was when this was first asked in its term, since clients may add to it.
+    Clients may keep appending, so `target_by_term` records the leader's log length at the first call in each term.
     """
     leader = next((status for status in statuses.values() if status.leads), None)
     if leader is None:
         return None
-    last = goals.setdefault(leader.term, leader.last)
+    last = target_by_term.setdefault(leader.term, leader.last)
     behind = [f"{node} ends at {status.last}" for node, status in statuses.items() if status.last < last]
     if not behind:
         return None

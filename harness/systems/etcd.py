@@ -18,7 +18,7 @@ from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
-_PROMISES = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
+_ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ class Etcd(System):
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("linearizable", "serializable"),
-        "isolation": tuple(_PROMISES),
+        "isolation": tuple(_ISOLATION_LEVELS),
     }
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
@@ -39,7 +39,7 @@ class Etcd(System):
 
     @classmethod
     def promised_isolation(cls, setting: str | None) -> str:
-        return _PROMISES[str(setting)]
+        return _ISOLATION_LEVELS[str(setting)]
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         clients, peers = f"http://{node.address}:{node.port}", f"http://{node.address}:{node.peer_port}"
@@ -51,12 +51,12 @@ class Etcd(System):
         ]
 
     def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
-        return {"ETCD_UNSUPPORTED_ARCH": "arm64"}  # before 3.5 it does not start there otherwise
+        return {"ETCD_UNSUPPORTED_ARCH": "arm64"}  # etcd before 3.5 does not start on arm64 without this
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus:
         client = EtcdClient(node)
-        names = {member.id: member.name for member in client.ask("cluster/member/list", _Members).members}
-        status = client.ask("maintenance/status", _Status)
+        names = {member.id: member.name for member in client.post("cluster/member/list", _Members).members}
+        status = client.post("maintenance/status", _Status)
         client.close()
         leader = names.get(status.leader)
         return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index)
@@ -76,7 +76,7 @@ class EtcdClient:
         self._guards_reads = guards_reads
 
     def read(self, key: object) -> Versioned:
-        return self.ask("kv/range", _Range, key=json.encode(key), serializable=self._serializable).register
+        return self.post("kv/range", _Range, key=json.encode(key), serializable=self._serializable).register
 
     def write(self, key: object, value: object) -> Versioned | Mismatch:
         return self._update(key, value)
@@ -86,29 +86,34 @@ class EtcdClient:
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
 
     def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
-        """Read all keys at once, and write unless a guarded one has changed: any of them, or only a written one."""
+        """Read all keys atomically, then write unless a guarded key has changed.
+
+        Written keys are always guarded, and keys that are only read if `guards_reads` is set.
+        """
         names = {key: json.encode(key) for _, key, _ in steps}
         reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]
-        answers = self.ask("kv/txn", _Transaction, success=reads).responses
-        found = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
-        done, changed = transactions.executed(steps, {key: one.value for key, one in found.items()})
+        answers = self.post("kv/txn", _Transaction, success=reads).responses
+        registers = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
+        completed, changed = transactions.apply_steps(
+            steps, {key: register.value for key, register in registers.items()}
+        )
         if not changed:
-            return done
+            return completed
         guarded = names if self._guards_reads else changed
-        guards = [{"key": names[key], "target": "VERSION", "version": found[key].version} for key in guarded]
+        guards = [{"key": names[key], "target": "VERSION", "version": registers[key].version} for key in guarded]
         writes = [{"request_put": {"key": names[key], "value": json.encode(new)}} for key, new in changed.items()]
-        return self.ask("kv/txn", _Transaction, compare=guards, success=writes).succeeded and done
+        return self.post("kv/txn", _Transaction, compare=guards, success=writes).succeeded and completed
 
     def _update(self, key: object, value: object, *conditions: Mapping[str, object]) -> Versioned | Mismatch:
         """Write the value if the conditions hold, and read the register in the same transaction."""
         write = {"request_put": {"key": json.encode(key), "value": json.encode(value)}}
         read = {"request_range": {"key": json.encode(key)}}
-        done = self.ask("kv/txn", _Transaction, compare=conditions, success=[write, read], failure=[read])
-        found = done.responses[-1].response_range.register
-        return found if done.succeeded else Mismatch(*found)
+        response = self.post("kv/txn", _Transaction, compare=conditions, success=[write, read], failure=[read])
+        register = response.responses[-1].response_range.register
+        return register if response.succeeded else Mismatch(*register)
 
-    def ask(self, method: str, answer: type[T], **request: object) -> T:
-        """Return the answer to a request. After an error nobody knows whether it was carried out."""
+    def post(self, method: str, answer: type[T], **request: object) -> T:
+        """Send a request to the JSON gateway and decode the response. After an error, the outcome is indeterminate."""
         self._connection.request("POST", f"/v3/{method}", json.encode(request))
         response = self._connection.getresponse()
         text = response.read()

@@ -1,6 +1,6 @@
-"""The system `nats`: each register is a key of a JetStream bucket, of which every node has a copy.
+"""The adapter for NATS: each register is a key in a JetStream bucket that is replicated on every node.
 
-The leader of the bucket answers reads, unless it is told to let any copy answer (`direct`), which may be behind.
+The bucket's leader serves reads. With `reads=direct`, any replica may serve them, and may be stale.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
     from nats.js.kv import KeyValue
 
 _TIMEOUT_S = 5.0
-_DIRECT_S = 0.2
-"""How long a direct read may take. It goes to any copy, also one that is cut off, and the next may have more luck."""
+_DIRECT_READ_TIMEOUT_S = 0.2
+"""A direct read goes to any replica, even a partitioned one, so it is better to give up early and try another."""
 _BUCKET = "registers"
 _STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
 _NO_MESSAGE_FOUND = 10037
 """JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
-_MOST_COPIES = 5
-"""JetStream keeps no more."""
+_MAX_REPLICAS = 5
+"""JetStream's limit."""
 
 _CONFIGURATION = """
 server_name: {node.name}
@@ -57,9 +57,9 @@ class Nats(System):
     election = b"JetStream cluster new stream leader for"
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
-        if len(nodes) > _MOST_COPIES:
-            raise UsageError(f"--system nats: a bucket has at most {_MOST_COPIES} copies: --nodes {_MOST_COPIES}")
-        text = _CONFIGURATION.format(node=node, monitor=_monitor(node))
+        if len(nodes) > _MAX_REPLICAS:
+            raise UsageError(f"--system nats: a bucket has at most {_MAX_REPLICAS} copies: --nodes {_MAX_REPLICAS}")
+        text = _CONFIGURATION.format(node=node, monitor=_monitoring_port(node))
         if len(nodes) > 1:
             routes = ", ".join(f'"nats://{peer.address}:{peer.peer_port}"' for peer in nodes if peer != node)
             text += _CLUSTER.format(node=node, routes=routes)
@@ -72,8 +72,10 @@ class Nats(System):
         asyncio.run(_create_bucket(nodes, direct=self.tuning["reads"] == "direct"))
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
-        """Return which leader the node knows for the bucket, and how much of the bucket it has."""
-        with _OPENER.open(f"http://{node.address}:{_monitor(node)}/jsz?streams=true", timeout=_TIMEOUT_S) as answer:
+        """Return the bucket's leader as this node knows it, and the last sequence number that the node has."""
+        with _OPENER.open(
+            f"http://{node.address}:{_monitoring_port(node)}/jsz?streams=true", timeout=_TIMEOUT_S
+        ) as answer:
             accounts = json.decode(answer.read(), type=_JetStream).account_details
         for stream in (stream for account in accounts for stream in account.stream_detail):
             leader = stream.cluster.leader if len(nodes) > 1 else node.name
@@ -87,8 +89,8 @@ class Nats(System):
 _OPENER = build_opener(ProxyHandler({}))
 
 
-def _monitor(node: NodeLocation) -> int:
-    """Return the port on which a node describes itself."""
+def _monitoring_port(node: NodeLocation) -> int:
+    """Return the port of the node's HTTP monitoring endpoint."""
     return node.peer_port + 1
 
 
@@ -132,7 +134,7 @@ class NatsClient:
         from nats.js.errors import KeyWrongLastSequenceError
 
         bucket = await self._bucket()
-        for _ in range(cas_objects.ATTEMPTS):
+        for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
             raw, revision = await self._find(key)
             if raw != json.encode(old):
                 return Mismatch(decode_stored(raw))
@@ -141,7 +143,7 @@ class NatsClient:
             except KeyWrongLastSequenceError:
                 continue
             return True
-        raise Definite("others were faster")
+        raise Definite(cas_objects.CONTENDED)
 
     async def _find(self, key: object) -> tuple[bytes, int]:
         """Return the encoded value of a key, and the revision of the bucket that wrote it.
@@ -152,7 +154,7 @@ class NatsClient:
 
         jetstream, subject = await self._open(), f"{_SUBJECT_PREFIX}{key}"
         try:
-            async with asyncio.timeout(_DIRECT_S if self._direct else None):
+            async with asyncio.timeout(_DIRECT_READ_TIMEOUT_S if self._direct else None):
                 message = await jetstream.get_msg(_STREAM, subject=subject, direct=self._direct)
         except TimeoutError as error:
             raise Definite("no copy answered") from error
@@ -166,9 +168,9 @@ class NatsClient:
         return message.data or b"", message.seq or 0
 
     async def _bucket(self) -> KeyValue:
-        """Return the bucket.
+        """Return a handle for the bucket, without looking it up.
 
-        Nobody is asked about the bucket: only its leader would answer, so clients of a node that is cut off would idle.
+        Only the bucket's leader answers a lookup, so the clients of a partitioned node would be idle.
         """
         from nats.js.kv import KeyValue
 

@@ -19,8 +19,8 @@ from splitbrain.harness.systems.client import COUNTED, Versioned
 from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
-_ROLES = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
-_PROMISES = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
+_ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
+_ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
     "serializable": "strict-serializable",
     "repeatable-read": "strong-snapshot-isolation",
     "read-committed": "read-committed",
@@ -54,7 +54,7 @@ _COPY = """copy="$become pg_basebackup -D data -U postgres -h {0.address} -p {0.
 
 
 class PostgresError(Exception):
-    """An error that PostgreSQL answered: it has rolled the statement back."""
+    """An error response from PostgreSQL, which has rolled the statement back."""
 
 
 class PostgreSQL(System):
@@ -63,14 +63,17 @@ class PostgreSQL(System):
     about = "a primary with streaming standbys"
     workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS, *transactions.WORKLOADS)
     versions = COUNTED
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("primary", "standby"), "isolation": tuple(_PROMISES)}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("primary", "standby"),
+        "isolation": tuple(_ISOLATION_LEVELS),
+    }
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
     definite = (PostgresError, ConnectionRefusedError)
 
     @classmethod
     def promised_isolation(cls, setting: str | None) -> str:
-        return _PROMISES[str(setting)]
+        return _ISOLATION_LEVELS[str(setting)]
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
@@ -86,7 +89,7 @@ class PostgreSQL(System):
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         session = Session(node)
-        roles = session.query(_ROLES)
+        roles = session.query(_ROLE_QUERY)
         session.close()
         return NodeStatus(leads=[b"primary"] in roles, leader=nodes[0].name) if roles else None
 
@@ -106,19 +109,19 @@ class PostgresClient:
         self._level_of_reads = "repeatable read" if is_refused else self._level
 
     def read(self, key: object) -> Versioned:
-        rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_quoted(key)}")
+        rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_sql_literal(key)}")
         return Versioned(decode_stored(rows[0][0]), int(rows[0][1])) if rows else Versioned(None, 0)
 
     def write(self, key: object, value: object) -> Versioned:
-        insert = f"INSERT INTO registers VALUES ({_quoted(key)}, {_quoted(value)}) ON CONFLICT (key)"
+        insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(value)}) ON CONFLICT (key)"
         update = "DO UPDATE SET value = excluded.value, version = registers.version + 1 RETURNING version"
         return Versioned(value, int(self._writes.query(f"{insert} {update}")[0][0]))
 
     def cas(self, key: object, old: object, new: object) -> Versioned | bool:
-        statement = f"INSERT INTO registers VALUES ({_quoted(key)}, {_quoted(new)}) ON CONFLICT DO NOTHING"
+        statement = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(new)}) ON CONFLICT DO NOTHING"
         if old is not None:
-            update = f"UPDATE registers SET value = {_quoted(new)}, version = version + 1"
-            statement = f"{update} WHERE key = {_quoted(key)} AND value = {_quoted(old)}"
+            update = f"UPDATE registers SET value = {_sql_literal(new)}, version = version + 1"
+            statement = f"{update} WHERE key = {_sql_literal(key)} AND value = {_sql_literal(old)}"
         rows = self._writes.query(f"{statement} RETURNING version")
         return Versioned(new, int(rows[0][0])) if rows else False
 
@@ -128,27 +131,27 @@ class PostgresClient:
         try:
             # Random transactions often deadlock, and by default all would then wait for a second.
             session.query(f"BEGIN ISOLATION LEVEL {level}; SET LOCAL deadlock_timeout = '20ms'")
-            done = [(action, key, _step(session, action, key, value)) for action, key, value in steps]
+            completed = [(action, key, _execute_step(session, action, key, value)) for action, key, value in steps]
             session.query("COMMIT")
         except PostgresError as error:
             session.query("ROLLBACK")
             if str(error).startswith(_CONFLICTS):
                 return False
             raise
-        return done
+        return completed
 
     def close(self) -> None:
         self._writes.close()
         self._reads.close()
 
 
-def _step(session: Session, action: str, key: object, value: object) -> object:
+def _execute_step(session: Session, action: str, key: object, value: object) -> object:
     """Carry out a step of a transaction, and return what it has read or written."""
     if action == "r":
-        rows = session.query(f"SELECT value FROM registers WHERE key = {_quoted(key)}")
-        return transactions.decoded(rows[0][0] if rows else None)
+        rows = session.query(f"SELECT value FROM registers WHERE key = {_sql_literal(key)}")
+        return transactions.decode_value(rows[0][0] if rows else None)
     comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
-    insert = f"INSERT INTO registers VALUES ({_quoted(key)}, {comma}{_quoted(value)})"
+    insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {comma}{_sql_literal(value)})"
     session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")
     return value
 
@@ -159,13 +162,13 @@ class Session:
     def __init__(self, node: NodeLocation) -> None:
         self._socket = socket.create_connection((node.address, node.port), _TIMEOUT_S)
         self._replies = self._socket.makefile("rb")
-        self._ask(b"", b"\0\3\0\0user\0postgres\0\0")
+        self._exchange(b"", b"\0\3\0\0user\0postgres\0\0")
 
     def query(self, statement: str) -> list[list[bytes]]:
-        """Return the rows. Raises `PostgresError`, or OSError if nobody knows what happened."""
-        return self._ask(b"Q", statement.encode() + b"\0")
+        """Run a statement and return its rows. Raises `PostgresError`, or `OSError` if the outcome is indeterminate."""
+        return self._exchange(b"Q", statement.encode() + b"\0")
 
-    def _ask(self, kind: bytes, body: bytes) -> list[list[bytes]]:
+    def _exchange(self, kind: bytes, body: bytes) -> list[list[bytes]]:
         """Send a message, and read replies until the node is ready for the next one."""
         self._socket.sendall(kind + struct.pack(">I", len(body) + 4) + body)
         rows, error = [], None
@@ -175,7 +178,7 @@ class Session:
                 raise ConnectionResetError(error or "connection closed")
             reply = self._replies.read(struct.unpack(">I", header[1:])[0] - 4)
             if header[:1] == b"D":
-                rows.append(_columns(reply))
+                rows.append(_parse_row(reply))
             elif header[:1] == b"E":
                 error = next(part[1:].decode() for part in reply.split(b"\0") if part[:1] == b"M")
             elif header[:1] == b"Z" and error:
@@ -188,7 +191,7 @@ class Session:
         self._socket.close()
 
 
-def _columns(row: bytes) -> list[bytes]:
+def _parse_row(row: bytes) -> list[bytes]:
     """Return the columns of a row, none of which may be null."""
     columns, position = [], 2
     while position < len(row):
@@ -198,5 +201,6 @@ def _columns(row: bytes) -> list[bytes]:
     return columns
 
 
-def _quoted(value: object) -> str:
+def _sql_literal(value: object) -> str:
+    """Return the value's JSON as an SQL string literal."""
     return "'" + json.encode(value).decode().replace("'", "''") + "'"

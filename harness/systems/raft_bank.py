@@ -1,6 +1,6 @@
-"""A bank on the transactions of the built-in Raft: each account is a register, and one more lists the accounts.
+"""A bank built on the transactions of the built-in Raft. Each account is a register, and another lists the accounts.
 
-Its total stays the same only if transactions are atomic, also those that fail at their second step.
+The total is constant only if transactions are atomic, including those that fail at their second step.
 """
 
 from __future__ import annotations
@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from splitbrain.harness.systems.cas_objects import ATTEMPTS, CONTENDED
+from splitbrain.harness.systems.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
 from splitbrain.harness.systems.client import Definite
 
 Steps = Sequence[Sequence[object]]
-_NAMES = "accounts"
+_ACCOUNT_LIST_KEY = "accounts"
 
 
 class RaftBank:
@@ -24,32 +24,33 @@ class RaftBank:
 
     async def transfer(self, source: str, target: str, amount: int) -> None:
         changes = {source: -amount, target: amount} if source != target else {source: 0}
-        for _ in range(ATTEMPTS):
-            names, held = await self._read([*changes])
+        for _ in range(MAX_CAS_ATTEMPTS):
+            names, balances = await self._read([*changes])
             steps: list[Sequence[object]] = [
-                ("cas", _key(name), balance, (balance or 0) + changes[name]) for name, balance in held.items()
+                ("cas", _account_key(name), balance, (balance or 0) + changes[name])
+                for name, balance in balances.items()
             ]
             if opened := [name for name in changes if name not in (names or ())]:
-                steps.append(("cas", _NAMES, names, [*(names or ()), *opened]))
+                steps.append(("cas", _ACCOUNT_LIST_KEY, names, [*(names or ()), *opened]))
             if await self._transaction(steps) is not None:
                 return
         raise Definite(CONTENDED)
 
     async def balances(self) -> dict[str, int | None]:
-        for _ in range(ATTEMPTS):
-            names, held = await self._read(self._names)
+        for _ in range(MAX_CAS_ATTEMPTS):
+            names, balances = await self._read(self._names)
             self._names = names or []
-            if self._names == [*held]:
-                return held
+            if self._names == [*balances]:
+                return balances
         raise Definite(CONTENDED)
 
     async def _read(self, accounts: Sequence[str]) -> tuple[list[str] | None, dict[str, int | None]]:
-        """Return the names of all accounts and the balances of these, as of one moment."""
-        values = await self._transaction([("read", key) for key in (_NAMES, *map(_key, accounts))])
+        """Atomically read the list of all accounts and the balances of the given ones."""
+        values = await self._transaction([("read", key) for key in (_ACCOUNT_LIST_KEY, *map(_account_key, accounts))])
         if values is None:
             raise Definite("a mismatch in a transaction that only reads")
         return values[0], dict(zip(accounts, values[1:], strict=True))
 
 
-def _key(account: str) -> str:
+def _account_key(account: str) -> str:
     return f"account/{account}"

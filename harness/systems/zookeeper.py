@@ -23,8 +23,8 @@ from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versi
 from splitbrain.harness.systems.stored_values import decode_stored
 
 _TIMEOUT_S = 5.0
-_ASK_S = 0.1
-"""How long a server may take to describe itself. It does so from memory, and a status has to ask several."""
+_SRVR_TIMEOUT_S = 0.1
+"""The timeout of the `srvr` command. It is answered from memory, and one status call may query several servers."""
 
 _CONFIGURATION = """
 tickTime=500
@@ -59,36 +59,44 @@ class ZooKeeper(System):
         return {"zoo.cfg": configuration, "data/myid": f"{nodes.index(node) + 1}\n"}
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-        quick = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]  # to start, on few processors
+        fast_start = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]  # starts faster on few cores
         rejoin = ["-Dzookeeper.forceSnapshotSync=true"] if self.tuning["rejoin"] == "snapshot" else []
-        return ["java", *quick, *rejoin, "-cp", _JARS, "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"]
+        return [
+            "java",
+            *fast_start,
+            *rejoin,
+            "-cp",
+            _JARS,
+            "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+            "zoo.cfg",
+        ]
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return what the node reports, with its leader: a follower does not name it, so the others are asked."""
-        mode, last = _describe(node)
+        mode, last = _query_server(node)
         leads = mode != "follower"  # a single server is `standalone`
-        leader = node.name if leads else next((peer.name for peer in nodes if peer != node and _leads(peer)), None)
+        leader = node.name if leads else next((peer.name for peer in nodes if peer != node and _is_leader(peer)), None)
         return NodeStatus(leads, term=last >> 32, leader=leader, last=last)
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> ZooKeeperClient:
         return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync")
 
 
-def _describe(node: NodeLocation) -> tuple[str, int]:
-    """Return a server's mode and its last transaction, whose upper half counts the leaders. Raises OSError."""
-    with socket.create_connection((node.address, node.port), _ASK_S) as connection:
+def _query_server(node: NodeLocation) -> tuple[str, int]:
+    """Return a server's mode and its last zxid, whose upper 32 bits are the epoch. Raises `OSError`."""
+    with socket.create_connection((node.address, node.port), _SRVR_TIMEOUT_S) as connection:
         connection.sendall(b"srvr")
         with connection.makefile("r") as answer:
             text = answer.read()
-    found = re.search(r"^Zxid: 0x(\w+)$.*^Mode: (\w+)$", text, re.MULTILINE | re.DOTALL)
-    if found is None:
+    match = re.search(r"^Zxid: 0x(\w+)$.*^Mode: (\w+)$", text, re.MULTILINE | re.DOTALL)
+    if match is None:
         raise ConnectionError(text)
-    return found[2], int(found[1], 16)
+    return match[2], int(match[1], 16)
 
 
-def _leads(node: NodeLocation) -> bool:
+def _is_leader(node: NodeLocation) -> bool:
     try:
-        return _describe(node)[0] == "leader"
+        return _query_server(node)[0] == "leader"
     except OSError:
         return False
 
@@ -112,8 +120,8 @@ class ZooKeeperClient:
         """Return the encoded value of a register, and its version."""
         if self._syncs:
             self._client.sync_async("/").get(timeout=_TIMEOUT_S)
-        found = _answer(self._client.get_async(_path(key)))
-        return (found[0] or b"", found[1].version + 1) if found else (b"null", 0)
+        znode = _wait_for_result(self._client.get_async(_path(key)))
+        return (znode[0] or b"", znode[1].version + 1) if znode else (b"null", 0)
 
     def write(self, key: object, value: object) -> Versioned:
         while (written := self._replace(key, value, -1) or self._create(key, value)) is None:
@@ -121,22 +129,22 @@ class ZooKeeperClient:
         return written
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
-        for _ in range(cas_objects.ATTEMPTS):
+        for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
             raw, version = self._get(key)
             if raw != json.encode(old):
                 return Mismatch(decode_stored(raw), version)
             if written := self._replace(key, new, version - 1) if version else self._create(key, new):
                 return written
-        raise Definite("others were faster")
+        raise Definite(cas_objects.CONTENDED)
 
     def _create(self, key: object, value: object) -> Versioned | None:
         """Return the new register, or None if it exists already."""
-        path = _answer(self._client.create_async(_path(key), json.encode(value)))
+        path = _wait_for_result(self._client.create_async(_path(key), json.encode(value)))
         return Versioned(value, 1) if path else None
 
     def _replace(self, key: object, value: object, version: int) -> Versioned | None:
         """Return the new value, or None if the znode does not exist or has another version; -1 stands for any."""
-        stat = _answer(self._client.set_async(_path(key), json.encode(value), version))
+        stat = _wait_for_result(self._client.set_async(_path(key), json.encode(value), version))
         return Versioned(value, stat.version + 1) if stat else None
 
     def close(self) -> None:
@@ -148,8 +156,8 @@ def _path(key: object) -> str:
     return f"/register-{key}"
 
 
-def _answer(request: Any) -> Any:  # noqa: ANN401 - kazoo has no types
-    """Return the answer, or None if the znode is not what the request takes for granted."""
+def _wait_for_result(request: Any) -> Any:  # noqa: ANN401 - kazoo has no types
+    """Wait for a request's result. Return None if the znode is missing, already exists, or has another version."""
     from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 
     try:

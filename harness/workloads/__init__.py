@@ -1,4 +1,4 @@
-"""What clients do: the workloads, by name."""
+"""The registry of workloads, which define what clients do and how the history is checked."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
 
 
 def is_served(workload: type[Workload], served: Collection[str]) -> bool:
-    """Return whether a system that serves these workloads has a client with all that this one calls."""
+    """Return whether a client that supports the `served` workloads has every method that `workload` calls."""
     if workload.name in served:
         return True
     if workload.has_transactions:  # they call one method with different steps

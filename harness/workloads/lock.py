@@ -1,8 +1,8 @@
 """The workload `lock`: owners acquire and release locks, whether or not they hold them.
 
-If the system returns fencing tokens, a lock may have leases: see `checkers.models.locks` for the rules. An owner is a
-worker, not a process: after an `acquire` without a reply, the worker goes on under the same name, and can release what
-it may have acquired. Otherwise a lock without leases would soon be held forever.
+If the system returns fencing tokens, locks may have leases; `checkers.models.locks` has the rules. An owner is a
+worker, not a process. After an indeterminate `acquire`, the worker continues under the same name, so it can release the
+lock that it may hold. Otherwise a lock without leases would soon be held forever.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from splitbrain.harness.systems.client import Client, Indefinite
 from splitbrain.harness.workloads.base import Pace
 from splitbrain.harness.workloads.objects import ObjectWorkload
 
-REFUSALS = 3
-"""How often a free lock must be refused in the end before the system is to blame."""
+MIN_REFUSALS = 3
+"""How often a free lock must be refused in the final phase before that counts as a liveness failure."""
 
 
 class Lock(ObjectWorkload):
@@ -38,26 +38,26 @@ class Lock(ObjectWorkload):
         return random.choice(["acquire", "release"]), _owner(thread)
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
-        """Return the operations by which everybody lets go of each lock, and somebody acquires it."""
-        everybody = [_owner(thread) for thread in range(pace.workers)]
-        last = [
+        """Return operations in which every owner releases each lock, and then the first owner acquires it."""
+        owners = [_owner(thread) for thread in range(pace.workers)]
+        templates = [
             Template(f, key, owner)
             for key in unserved
-            for f, owner in (*(("release", owner) for owner in everybody), ("acquire", everybody[0]))
+            for f, owner in (*(("release", owner) for owner in owners), ("acquire", owners[0]))
         ]
-        return clients(Stagger(pace.gap_s, operations(last)))
+        return clients(Stagger(pace.gap_s, operations(templates)))
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
-        """Return the keys of the locks that nobody could acquire."""
+        """Return the keys of the locks that have not been acquired in the final phase."""
         return super().unserved(keys, [event for event in final if event.f == "acquire"])
 
     def starved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
-        """Return the keys of the locks that were refused again and again, or about which nobody said anything.
+        """Return the keys of the locks that were refused repeatedly, or for which no `acquire` got a reply.
 
-        One refusal proves nothing: somebody may have released the lock a moment later.
+        A single refusal proves nothing, since the holder may have released the lock just afterwards.
         """
-        answers = Counter(event.key for event in final if event.f == "acquire" and event.error == "refused")
-        return [key for key in self.unserved(keys, final) if answers[key] == 0 or answers[key] >= REFUSALS]
+        refusals = Counter(event.key for event in final if event.f == "acquire" and event.error == "refused")
+        return [key for key in self.unserved(keys, final) if refusals[key] == 0 or refusals[key] >= MIN_REFUSALS]
 
     async def call(self, client: Client, operation: Event) -> Completion:
         result = await client.call(operation.f, operation.key, operation.value)
@@ -68,7 +68,7 @@ class Lock(ObjectWorkload):
         return Completion("ok", value=result) if type(result) is int else Completion("ok")
 
     def check(self, history: History, budget: Budget) -> Result:
-        has_tokens = any(type(one.result) is int and not one.echoed for one in history if one.f == "acquire")
+        has_tokens = any(type(op.result) is int and not op.echoed for op in history if op.f == "acquire")
         return check(history, models.fenced_lock() if has_tokens else models.lock(), budget=budget)
 
 

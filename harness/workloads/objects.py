@@ -1,4 +1,4 @@
-"""What the workloads of sets, queues, counters and locks have in common: random operations on many objects."""
+"""The base class of the set, queue, counter and lock workloads: random operations on many objects."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ Choose = Callable[[Random, Thread, int], tuple[str, object]]
 """Returns the name and the argument of the next operation on that thread, given the number of the operation."""
 
 
-class Choices(Struct, frozen=True):
-    """Operations on one object, without end, on random threads.
+class RandomOperations(Struct, frozen=True):
+    """An endless generator of operations on one object, on random threads.
 
-    With `readers`, the first so many threads only read; with 0, all do so half of the time. A client whose update got
-    no answer looks for another node, but one that only reads stays with a node that is cut off, and that is where old
-    answers come from.
+    If `readers` is positive, that many threads only read. If it is 0, every thread reads half of the time. Dedicated
+    readers matter because a client whose update times out moves to another node, while a reader stays on a partitioned
+    node, which is where stale reads come from.
     """
 
     key: Key
@@ -36,14 +36,14 @@ class Choices(Struct, frozen=True):
         if not free:
             return PENDING, self
         thread = context.random.choice(free)
-        if self.readers is not None and self._reads(context, thread, self.readers):
+        if self.readers is not None and self._should_read(context, thread, self.readers):
             return context.invocation(thread, "read", self.key), self
         f, value = self.choose(context.random, thread, self.number)
         event = context.invocation(thread, f, self.key, value)
-        return event, Choices(self.key, self.choose, self.readers, self.number + 1)
+        return event, RandomOperations(self.key, self.choose, self.readers, self.number + 1)
 
     @staticmethod
-    def _reads(context: Context, thread: Thread, readers: int) -> bool:
+    def _should_read(context: Context, thread: Thread, readers: int) -> bool:
         if not readers:
             return context.random.random() < 1 / 2
         return context.threads.index(thread) < min(readers, (len(context.threads) + 1) // 2)
@@ -53,7 +53,7 @@ class Choices(Struct, frozen=True):
 
 
 class ObjectWorkload(Workload):
-    """A workload on many objects of one kind. Numbers of operations serve as values, since they are unique."""
+    """A workload on many objects of one type. The sequence numbers of operations serve as unique values."""
 
     final: ClassVar[str] = "read"
     """The operation that every object must serve at the end."""
@@ -65,7 +65,7 @@ class ObjectWorkload(Workload):
         """Return the name and the argument of the next operation on that thread. No two have the same number."""
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.per_key(lambda key: Choices(key, self.choose, pace.readers if self.has_readers else None))
+        return pace.per_key(lambda key: RandomOperations(key, self.choose, pace.readers if self.has_readers else None))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         return clients(Stagger(pace.gap_s, operations(Template(self.final, key) for key in unserved)))

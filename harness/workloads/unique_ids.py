@@ -1,4 +1,4 @@
-"""The workload `unique-ids`: everybody asks for identifiers, and nobody may get one twice."""
+"""The workload `unique-ids`: clients request identifiers, and no identifier may be returned twice."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from splitbrain.checkers.result import Result
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.workloads.base import Pace
-from splitbrain.harness.workloads.objects import Choices, ObjectWorkload
+from splitbrain.harness.workloads.objects import ObjectWorkload, RandomOperations
 
 
 class UniqueIds(ObjectWorkload):
-    """Asks for identifiers. There is one generator of them, so no key."""
+    """Requests identifiers. There is a single ID generator, so operations have no key."""
 
     name = "unique-ids"
     about = "asks for identifiers; none is given twice"
@@ -27,7 +27,7 @@ class UniqueIds(ObjectWorkload):
         return "generate", None
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.staggered(Choices(None, self.choose))
+        return pace.staggered(RandomOperations(None, self.choose))
 
     def check(self, history: History, budget: Budget) -> Result:
         return check(history, models.unique_ids(), budget=budget)

@@ -8,7 +8,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.process_tree import ending
 from splitbrain.harness.run.judge import Findings, judge
 from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.run.violation import crashed
+from splitbrain.harness.run.violation import crash_violation
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.cluster import Cluster
@@ -106,6 +106,6 @@ def test_the_legacy_signature_is_that_of_earlier_releases():
 
 
 def test_the_built_in_raft_has_an_unusual_exit_code_in_its_signature():
-    usual, unusual = (crashed(Exit("n1", ending(7, code), 0, 0)) for code in (1, 3))
+    usual, unusual = (crash_violation(Exit("n1", ending(7, code), 0, 0)) for code in (1, 3))
     assert (usual.rule, unusual.rule) == ("a node exited by itself", "a node exited by itself with code 3")
     assert usual.legacy_rule == unusual.legacy_rule == "a node exited by itself"

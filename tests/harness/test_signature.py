@@ -14,19 +14,17 @@ from splitbrain.checkers.linearizability.counterexample.serialize import seriali
 from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.legacy_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.legacy_violations import printed_identity
 from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.run.violation import crashed, unhealthy, unserved, unserved_meanwhile
-from splitbrain.harness.signature import (
-    Identity,
-    Signature,
-    legacy_signature,
-    plain_words,
-    signature_of,
-    without_details,
+from splitbrain.harness.run.violation import (
+    crash_violation,
+    lasting_fault_violation,
+    unhealthy_violation,
+    unserved_violation,
 )
+from splitbrain.harness.signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.systems.base import Problem
 
 
@@ -87,21 +85,21 @@ def test_other_operations_and_other_rules_are_other_bugs():
 @pytest.mark.parametrize(
     ("violation", "rule"),
     [
-        (unserved([7, 8], 60, "operation"), "liveness keys were not served s after the last operation"),
+        (unserved_violation([7, 8], 60, "operation"), "liveness keys were not served s after the last operation"),
         (
-            unserved(["stock", None], 60, "fault was healed"),
+            unserved_violation(["stock", None], 60, "fault was healed"),
             "liveness keys were not served s after the last fault was healed",
         ),
         (
-            unserved_meanwhile([7], 60, ["slow", "disk"]),
+            lasting_fault_violation([7], 60, ["slow", "disk"]),
             "liveness keys were not served within s while only slow and disk was in force",
         ),
         (
-            unhealthy("no quorum (2 of 5), says 'n3'", [], 60, "operation"),
+            unhealthy_violation("no quorum (2 of 5), says 'n3'", [], 60, "operation"),
             "liveness the cluster was not healthy s after the last operation no quorum says",
         ),
         (
-            unhealthy(Problem("n1 and n2 keep silent", "no answer from"), [], 9, "operation"),
+            unhealthy_violation(Problem("n1 and n2 keep silent", "no answer from"), [], 9, "operation"),
             "liveness the cluster was not healthy s after the last operation no answer from",
         ),
     ],
@@ -180,15 +178,15 @@ def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
         check = failed_check([Failure("", "", violation)])
         return signature_of("check", check).rule, legacy_signature("check", check).rule
 
-    crash = crashed(Exit("n1", Ending(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
+    crash = crash_violation(Exit("n1", Ending(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
     assert signatures(crash) == (
         "a node exited by itself OSError",
         "a node exited by itself OSError cannot open /srv/wal",
     )
     rule = "liveness keys were not served s after the last operation"
-    assert signatures(unserved(["stock"], 60, "operation")) == (rule, f"{rule} stock")
+    assert signatures(unserved_violation(["stock"], 60, "operation")) == (rule, f"{rule} stock")
     rule = "liveness the cluster was not healthy s after the last operation no file"
-    assert signatures(unhealthy("no file /srv/wal", [], 60, "operation")) == (rule, f"{rule} /srv/wal")
+    assert signatures(unhealthy_violation("no file /srv/wal", [], 60, "operation")) == (rule, f"{rule} /srv/wal")
 
 
 def test_a_signature_is_one_line_for_people():
@@ -253,6 +251,8 @@ def test_results_that_only_have_printed_words_are_recognised(row, version, rule,
 
 def test_old_results_without_a_window_are_told_by_their_reason():
     reason = "liveness: the cluster was not healthy {} s after the last fault was healed: no answer from {}"
-    first, second = (printed_identity(reason.format(*words), "") for words in (("60", "n1, n4"), ("30", "n2")))
+    first, second = (
+        Identity(*parse_rule_and_shape(reason.format(*words), "")) for words in (("60", "n1, n4"), ("30", "n2"))
+    )
     assert first == second
     assert first == Identity("liveness the cluster was not healthy s after the last fault was healed no answer from")

@@ -34,6 +34,7 @@ from splitbrain.harness.environments.sim.server import TICK_NS, Answer, SimServe
 from splitbrain.harness.environments.sim.trace import SimTraceFile
 from splitbrain.harness.environments.sim.tuning import SEGMENT_SIZES, SIMULATED
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.raft_impl.mutants import UnknownMutantError, find
 from splitbrain.raft_impl.node import NodeConfig
@@ -55,11 +56,12 @@ class SimEnvironment(SimRuntime, Environment):
         self,
         nodes: tuple[Node, ...],
         say: Callable[[str], None],
-        system: Raft,
+        system: System,
         seed: int,
         directory: Path,
         sound_disks: bool = False,
     ) -> None:
+        assert isinstance(system, Raft), "only the built-in Raft has simulated nodes"
         SimRuntime.__init__(self, Loop())
         Environment.__init__(self, nodes, say)
         self._system = system

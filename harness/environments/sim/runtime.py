@@ -14,6 +14,8 @@ T = TypeVar("T")
 class SimRuntime(Runtime):
     """Virtual time: whatever waits for nothing but time waits no time at all."""
 
+    is_simulated = True
+
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
 

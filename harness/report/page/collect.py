@@ -33,7 +33,7 @@ from splitbrain.harness.catalogue.run_files import load_row
 from splitbrain.harness.catalogue.saved_run import (
     SavedResults,
     SavedTest,
-    converted,
+    convert_or_none,
     read_events,
     read_results,
     read_test,
@@ -122,7 +122,7 @@ def history_file(path: Path) -> Path | None:
 
 def _of_run(directory: Path, signature: Signature | None) -> Report:
     results, test = read_results(directory) or _results_of_row(directory), read_test(directory)
-    results = results and results.focused_on(signature)
+    results = results and results.with_failure_first(signature)
     is_pruned = results is not None and not (directory / HISTORY).exists()
     history = (
         History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
@@ -206,7 +206,7 @@ def _counterexample(
     saved = results.checks["linearizable"].violation
     if saved is None:
         return _found(_checked(history, _CHECK_LIMIT_S, test.workload, isolation))
-    return converted(saved, Counterexample) or converted(saved, IsolationAnomaly)
+    return convert_or_none(saved, Counterexample) or convert_or_none(saved, IsolationAnomaly)
 
 
 def _found(result: Result) -> _Example | None:
@@ -359,9 +359,10 @@ def _evidence(
 
 
 def _other_evidence(results: SavedResults | None) -> str:
-    """Return a section for each further kind of violation in the history."""
-    check = results.checks.get("linearizable") if results else None
-    return "".join(also_found(failure.reason, failure.detail) for failure in check.others) if check else ""
+    """Return a section for each failure after the first, including those of other checks."""
+    return (
+        "".join(also_found(failure.reason, failure.detail) for failure in results.further_failures) if results else ""
+    )
 
 
 def _tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:

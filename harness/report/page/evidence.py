@@ -13,7 +13,7 @@ from splitbrain.checkers.svg.cycle import cycle_svg
 from splitbrain.checkers.svg.history import STYLE, WIDTH, picture
 from splitbrain.harness.report.html import rows_of, text
 from splitbrain.harness.report.page.failure_context import Circumstance
-from splitbrain.harness.run.timeline import Moment
+from splitbrain.harness.run.timeline import TimelineEntry
 
 _MOST_STEPS_SHOWN = 30
 _MOST_STATES_SHOWN = 5
@@ -66,7 +66,7 @@ def also_found(reason: str, detail: str) -> str:
     return _section("Another kind of violation", f"<p>{text(reason)}</p>", f'<pre tabindex="0">{_lines(detail)}</pre>')
 
 
-def timeline_section(moments: Sequence[Moment]) -> str:
+def timeline_section(moments: Sequence[TimelineEntry]) -> str:
     """Return the section with the timeline of a failing run, the evidence in bold; nothing without one."""
     rows = [
         [f"{one.time_s:.3f} s", one.kind, f"<strong>{text(one.text)}</strong>" if one.is_evidence else text(one.text)]

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.saved_run import MOST_HISTORY_BYTES
+from splitbrain.harness.catalogue.saved_run import MAX_HISTORY_BYTES
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import HISTORY, PAGE, RESULTS, SUMMARY
 from splitbrain.harness.untrusted_files import BadRecord
@@ -35,7 +35,7 @@ class Pages:
                 return untrusted_files.read(run / PAGE).decode(errors="replace")
             except BadRecord:  # none, or too large
                 pass
-        if (size := _size(run / HISTORY)) > MOST_HISTORY_BYTES:
+        if (size := _size(run / HISTORY)) > MAX_HISTORY_BYTES:
             raise UsageError(f"its history has {size >> 20} MB; see it with splitbrain report {run}")
         async with self._turn:
             return await _made(run)

@@ -99,6 +99,16 @@ def test_a_run_whose_check_had_no_memory_is_a_row_that_says_so(run, tmp_path):
     assert (row.verdict, row.ended, row.reason) == ("crash", "out of memory", reason)
 
 
+@pytest.mark.parametrize(
+    ("reason", "is_out_of_memory", "ended"),
+    [("the heap is full", True, "out of memory"), ("out of memory, says a custom check", False, "ended")],
+)
+def test_the_stored_field_decides_how_a_run_ended(run, tmp_path, reason, is_out_of_memory, ended):
+    checks = {"linearizable": {"verdict": "unknown", "reason": reason}}
+    path = run([], verdict="unknown", reason=reason, checks=checks, is_out_of_memory=is_out_of_memory)
+    assert row_of_directory(tmp_path.parent, path).ended == ended
+
+
 def test_every_check_that_failed_has_a_signature(run):
     checks = {**CHECKS, "recovery": {"verdict": "invalid", "reason": "liveness: 3 keys were not served"}}
     (signature,) = read_facts(run([], verdict="invalid", checks=checks)).results.signatures

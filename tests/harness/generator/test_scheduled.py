@@ -8,7 +8,7 @@ import pytest
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.artefact import artefact_of, read_artefact
+from splitbrain.harness.run.artefact import build_artefact, read_artefact
 from splitbrain.harness.store import save
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.testing.definition import define_case
@@ -54,7 +54,7 @@ def test_an_artefact_keeps_operations_and_the_times_of_faults(tmp_path):
     run = simulate(schedule=[pause], operations=[ScheduledOperation(300 * MS, 0, "cas", 0, (None, 1))], **SMALL)
     run.assert_valid()
     assert "no cas was answered" in run.results.checks["stats"].reason
-    save(tmp_path / "artefact.json", artefact_of(run.test, run.results, run.events))
+    save(tmp_path / "artefact.json", build_artefact(run.test, run.results, run.events))
     artefact = read_artefact(tmp_path / "artefact.json")
     assert (artefact.format, artefact.schedule[0].begin_ns) == (2, 200 * MS)
     assert run_case(artefact.definition, tmp_path).results.digest == run.results.digest

@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names, validated, with_schedule
+from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
 
 S = 1_000_000_000
 
@@ -35,7 +35,7 @@ def simulated(tmp_path):
     def simulated(test):
         directory = create(tmp_path / "store", test.name)
         environment = SimEnvironment(test.nodes, lambda notice: None, Raft(), test.seed, directory.path)
-        results = run(validated(test), environment, Raft(), directory)
+        results = run(validate_test(test), environment, Raft(), directory)
         with jsonl.open_binary(directory.history) as lines:
             return results, [event for _, event in jsonl.events(lines, "history", "error")]
 
@@ -150,7 +150,7 @@ def test_a_scheduled_run_repeats(simulated):
 )
 def test_a_bad_schedule_is_refused(schedule, words):
     with pytest.raises(UsageError) as refused:
-        validated(with_schedule(definition(), schedule))
+        validate_test(with_schedule(definition(), schedule))
     assert all(word in str(refused.value) for word in words)
 
 

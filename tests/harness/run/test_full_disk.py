@@ -126,7 +126,7 @@ def test_a_run_whose_files_may_not_grow_is_unknown_and_keeps_its_history(tmp_pat
 
 @pytest.mark.parametrize("error", [OSError(errno.EIO, "Input/output error"), LookupError("a bug")], ids=["disk", "bug"])
 @pytest.mark.parametrize(
-    "step", ["splitbrain.harness.run.runner.artefact_of", "splitbrain.harness.store.RunDirectory.finish"]
+    "step", ["splitbrain.harness.run.runner.build_artefact", "splitbrain.harness.store.RunDirectory.finish"]
 )
 def test_what_fails_after_the_verdict_takes_nothing_from_it(tmp_path, monkeypatch, capsys, step, error):
     monkeypatch.chdir(tmp_path)

@@ -14,9 +14,9 @@ from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import NemesisSpec
-from splitbrain.harness.report.run_text import render, sentence
+from splitbrain.harness.report.run_text import render, verdict_line
 from splitbrain.harness.run.judge import Findings, count_operations, judge
-from splitbrain.harness.run.violation import unhealthy
+from splitbrain.harness.run.violation import unhealthy_violation
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test, node_names
@@ -228,12 +228,12 @@ def test_the_reason_of_an_aborted_run_is_what_aborted_it():
 def test_a_cluster_that_does_not_recover_violates_liveness(findings):
     results = judge(a_test(), findings, events(*WRITE, *READ), 1)
     assert results.verdict == Verdict.INVALID
-    assert sentence(results).startswith("invalid: the cluster did not recover. ")
+    assert verdict_line(results).startswith("invalid: the cluster did not recover. ")
 
 
 def test_a_violation_of_safety_comes_before_one_of_liveness():
     results = judge(a_test(), Findings(unserved=[7]), events(*WRITE, *STALE), 1)
-    assert sentence(results).startswith("invalid: not linearizable. ")
+    assert verdict_line(results).startswith("invalid: not linearizable. ")
 
 
 def test_client_operations_are_counted_by_how_they_ended():
@@ -254,7 +254,7 @@ def test_the_report_ends_with_the_verdict_in_one_sentence(reading):
     results = judge(a_test(*FAULTS), SERVED, events(*WRITE, *reading), None)
     text = render(a_test(), results, Path("store/run"))
     assert text.splitlines()[-2] == "tested         the built-in Raft, workload cas-register, 3 sim nodes"
-    assert text.splitlines()[-1] == sentence(results)
+    assert text.splitlines()[-1] == verdict_line(results)
     assert text.splitlines()[-1].startswith(f"{results.verdict}: ")
     assert results.command in text
     assert "store/run" in text
@@ -396,6 +396,7 @@ def test_a_checker_that_ran_out_of_memory_is_reported_as_such(monkeypatch, error
     results = judge(a_test(), SERVED, events(*WRITE), 1)
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason.startswith("out of memory: ")
+    assert results.is_out_of_memory
 
 
 def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
@@ -408,5 +409,5 @@ def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
 
 
 def test_why_a_cluster_is_unhealthy_can_be_saved():
-    violation = unhealthy(Problem("no answer from n1", "no answer from"), [], 60, "operation")
+    violation = unhealthy_violation(Problem("no answer from n1", "no answer from"), [], 60, "operation")
     assert b'"problem":"no answer from n1"' in msgspec.json.encode(violation)

@@ -20,8 +20,15 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.replay import bisect_code, definition_of, first_difference, interval, repeats, tally
-from splitbrain.harness.run.violation import Told
+from splitbrain.harness.run.replay import (
+    bisect_code,
+    build_replay_test,
+    confidence_interval,
+    first_difference,
+    is_exact_replay,
+    tally_replays,
+)
+from splitbrain.harness.run.violation import DescribedViolation
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
@@ -212,11 +219,11 @@ def test_the_next_seeds_are_tried_after_the_recorded_one(replay, runs):
 
 def test_elsewhere_the_faults_that_took_place_are_issued_again(runs):
     artefact = read_artefact(runs["failed"])
-    test = definition_of(artefact, "local", 3)
-    assert not repeats(artefact, "local")
+    test = build_replay_test(artefact, "local", 3)
+    assert not is_exact_replay(artefact, "local")
     assert (test.environment, test.seed, test.schedule) == ("local", 3, artefact.schedule)
     assert [spec.name for spec in test.nemesis] == ["partition"]
-    anew = definition_of(artefact, "local", 0, aim_anew=True)
+    anew = build_replay_test(artefact, "local", 0, aim_anew=True)
     assert {window.resolved for window in anew.schedule} == {None}
 
 
@@ -268,12 +275,12 @@ def test_on_real_nodes_the_same_nodes_are_hit_at_about_the_same_times(replay, ru
     ],
 )
 def test_the_interval_is_the_textbook_s(failed, runs, low, high):
-    assert interval(failed, runs) == pytest.approx((low, high), abs=2e-6)
+    assert confidence_interval(failed, runs) == pytest.approx((low, high), abs=2e-6)
 
 
 @pytest.mark.parametrize(("failed", "runs"), [(1, 4), (3, 10), (7, 9)])
 def test_at_its_ends_what_was_seen_is_as_unlikely_as_it_says(failed, runs):
-    low, high = interval(failed, runs)
+    low, high = confidence_interval(failed, runs)
 
     def probability(rate, counts):
         return sum(math.comb(runs, count) * rate**count * (1 - rate) ** (runs - count) for count in counts)
@@ -296,13 +303,15 @@ def outcome():
             self.verdict, self.failed_checks = found, {}
             if isinstance(found, Signature):
                 self.verdict = Verdict.INVALID
-                self.failed_checks = {found.checker: Check(self.verdict, "", violation=Told(found.rule, found.shape))}
+                self.failed_checks = {
+                    found.checker: Check(self.verdict, "", violation=DescribedViolation(found.rule, found.shape))
+                }
 
     return Outcome
 
 
 def test_only_failures_of_the_recorded_class_are_counted(outcome):
-    found = tally(STALE, [outcome(one) for one in (STALE, TORN, Verdict.VALID, Verdict.UNKNOWN, STALE)])
+    found = tally_replays(STALE, [outcome(one) for one in (STALE, TORN, Verdict.VALID, Verdict.UNKNOWN, STALE)])
     assert (found.failed, found.other, found.conclusive, found.unknown) == (2, 1, 4, 1)
     how = "failed as recorded (linearizable: a version goes back (read)), 1 differently"
     assert str(found).startswith(f"2 of 4 replays {how}")
@@ -310,7 +319,7 @@ def test_only_failures_of_the_recorded_class_are_counted(outcome):
 
 
 def test_where_nothing_was_concluded_no_rate_is_stated(outcome):
-    assert str(tally(STALE, [outcome(Verdict.UNKNOWN)])) == "inconclusive: none of 1 replays reached a verdict"
+    assert str(tally_replays(STALE, [outcome(Verdict.UNKNOWN)])) == "inconclusive: none of 1 replays reached a verdict"
 
 
 # -- bisection

@@ -18,15 +18,15 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.artefact import failure_of, read_artefact
+from splitbrain.harness.run.artefact import first_signature, read_artefact
 from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.shrink import edits
-from splitbrain.harness.shrink.attempt import Target, attempt
+from splitbrain.harness.shrink.attempt import Target, try_candidate
 from splitbrain.harness.shrink.original_run import read_original
 from splitbrain.harness.shrink.search import Search
-from splitbrain.harness.shrink.worker_pool import Simulators
+from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
-from splitbrain.harness.test import validated
+from splitbrain.harness.test import validate_test
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
@@ -67,13 +67,13 @@ def test_a_failure_becomes_a_small_test_that_needs_each_fault_and_the_bug(failed
     (function,) = (value for name, value in runpy.run_path("test_small.py").items() if name.startswith("test_"))
     options = dict(function.pytestmark[0].kwargs)
     (options["seed"],), _ = options.pop("seeds"), options.pop("env")
-    faults, target = options["schedule"], Target(failure_of(failed.results))
+    faults, target = options["schedule"], Target(first_signature(failed.results))
     assert 1 <= len(faults) == found["after"]["faults"] <= 3
     assert len(options["operations"]) == found["after"]["operations"] <= 12
     again = simulate(**options).results
-    assert (again.digest, target.found_in(again)) == (found["digest"], failure_of(again))
+    assert (again.digest, target.find_in(again)) == (found["digest"], first_signature(again))
     for fault in faults:
-        assert not target.found_in(simulate(**options | {"schedule": [one for one in faults if one != fault]}).results)
+        assert not target.find_in(simulate(**options | {"schedule": [one for one in faults if one != fault]}).results)
     simulate(**options | {"mutant": None}).assert_valid()
     assert {"node", "fault", "operation", "violation"} <= {moment["kind"] for moment in found["timeline"]}
     assert "<h2>Timeline</h2>" in Path(found["run"], "report.html").read_text()
@@ -96,12 +96,12 @@ def test_an_interruption_keeps_the_best_so_far(failed, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(Search, "_sketches", interrupt)
+    monkeypatch.setattr(Search, "_generate_candidates", interrupt)
     before = multiprocessing.active_children()
     code, found = shrink(failed.directory)
     assert (code, found["ended"], found["minimal"]) == (130, "interrupted", False)
     assert "5 nodes left" in found["notes"][0]
-    assert read_artefact(Path(found["artefact"])).failure.rule == failure_of(failed.results).rule
+    assert read_artefact(Path(found["artefact"])).failure.rule == first_signature(failed.results).rule
     assert multiprocessing.active_children() == before
 
 
@@ -125,10 +125,10 @@ def test_bad_input_is_refused_before_the_search(failed, capsys, definition, word
 
 
 def test_the_shape_counts_only_if_that_is_asked_for(failed):
-    other = replace(failure_of(failed.results), shape="another")
-    assert Target(other).found_in(failed.results)
-    assert not Target(other, same_shape=True).found_in(failed.results)
-    assert not Target(replace(other, rule="another")).found_in(failed.results)
+    other = replace(first_signature(failed.results), shape="another")
+    assert Target(other).find_in(failed.results)
+    assert not Target(other, same_shape=True).find_in(failed.results)
+    assert not Target(replace(other, rule="another")).find_in(failed.results)
 
 
 def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
@@ -141,15 +141,15 @@ def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
 def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, monkeypatch):
     original = read_original(failed.directory)
     monkeypatch.setattr(edits, "without_each_fault", lambda test: [None])
-    with Simulators(1) as simulators:
+    with WorkerPool(1) as simulators:
         search = Search(original, simulators, 600, lambda search: None)
-        search.best = attempt(original.target, original.test)
+        search.best = try_candidate(original.target, original.test)
         search._make_minimal()
     assert (len(simulators.problems), search.summary().minimal) == (1, False)
 
 
 def test_candidates_that_hang_or_crash_end_alone():
-    with Simulators(4) as simulators:
+    with WorkerPool(4) as simulators:
         calls = [partial(deque, range(1 << 60), 0), partial(os._exit, 3), partial(int, "x"), partial(int, "7")]
         assert simulators.map(calls, 1) == [None, None, None, 7]
         assert simulators.map([partial(int, "8")] * 4, 1) == [8] * 4
@@ -164,7 +164,7 @@ def test_faults_and_clients_follow_their_nodes_into_a_smaller_cluster():
         FaultWindow("kill", MS, None, {"target": "minority"}, {"nodes": ["n1", "n3"]}, lasting=True),
     ]
     test = define_case(seed=1, schedule=schedule, operations=[ScheduledOperation(0, 9, "read", 0)])
-    small = edits.on_nodes(test, ["n5", "n1", "n3"])
+    small = edits.restrict_to_nodes(test, ["n5", "n1", "n3"])
     assert [one.resolved for one in small.schedule] == [{"nodes": ["n1"], "drops": {"n1": ["n2"]}}, None]
     assert small.nodes[small.operations[0].client % 3] == "n1"
     assert next(edits.fewer_faults(small)).nemesis == ()
@@ -172,8 +172,8 @@ def test_faults_and_clients_follow_their_nodes_into_a_smaller_cluster():
 
 def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):
     run = simulate(seed=1, nodes=3, nemesis="clock,restart", interval=1, time_limit=2, rate=10)
-    short = edits.rebuilt(edits.spelled_out(run.test, run.schedule, run.operations), run.schedule, 500 * MS)
-    again = run_case(validated(short), tmp_path)
+    short = edits.with_faults(edits.make_explicit(run.test, run.schedule, run.operations), run.schedule, 500 * MS)
+    again = run_case(validate_test(short), tmp_path)
     closing = [(one.fault, one.asked) for one in again.schedule if edits.is_closing(one, 500 * MS)]
     assert closing == [(one.fault, one.asked) for one in run.schedule[-2:]]
 
@@ -181,9 +181,9 @@ def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):
 def test_lasting_faults_keep_their_order():
     kill = FaultWindow("kill", 2 * MS, None, {"target": "leader"}, lasting=True)
     cut = FaultWindow("partition", MS, None, {"shape": "one"}, lasting=True)
-    test = edits.rebuilt(define_case(seed=1), [cut, kill])
+    test = edits.with_faults(define_case(seed=1), [cut, kill])
     assert [window.fault for window in test.schedule] == ["partition", "kill"]
-    assert edits.rebuilt(test, test.schedule) == test
+    assert edits.with_faults(test, test.schedule) == test
 
 
 def test_a_timeline_leads_up_to_the_violation(failed):

@@ -22,7 +22,7 @@ UPDATES = [("add", 1, 2), ("enqueue", 1, 2), ("increase", 1, 2), ("acquire", 1, 
 UPDATES += [("generate",), ("transfer", "a", "b", 1)]
 
 
-@pytest.mark.parametrize("decode", [decode_stored, transactions.decoded])
+@pytest.mark.parametrize("decode", [decode_stored, transactions.decode_value])
 def test_bytes_that_are_not_json_are_read_as_text(decode):
     assert [decode(raw) for raw in (None, b"0", b'"a"', b"[1]")] == [None, 0, "a", [1]]
     assert [decode(raw) for raw in (b"", b"\0\0", b",1,\0", b'"\xff"')] == ["", "\0\0", ",1,\0", '"\ufffd"']
@@ -72,7 +72,7 @@ def carry_out(stored, operation):
         assert method == "read", "nothing may be written"
         return stored
 
-    return asyncio.run(cas_objects.carry_out(call, *operation))
+    return asyncio.run(cas_objects.execute_with_cas(call, *operation))
 
 
 @pytest.mark.parametrize("operation", READS)
@@ -102,4 +102,4 @@ def test_an_append_on_raft_fails_definitely_only_before_it_is_committed(replies,
         return next(remaining)
 
     with pytest.raises(outcome, match="corrupt"):
-        asyncio.run(transactions.on_raft(transaction, [("append", 1, 2)]))
+        asyncio.run(transactions.transact_with_cas(transaction, [("append", 1, 2)]))

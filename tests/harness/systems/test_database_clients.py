@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain import Definite, Mismatch, NodeLocation
 from splitbrain.harness.systems.nats import Nats, NatsClient
-from splitbrain.harness.systems.redis import Link, RedisClient
+from splitbrain.harness.systems.redis import RedisClient, RedisConnection
 from support.waiting import eventually
 
 
@@ -91,10 +91,10 @@ def test_redis_returns_a_corrupt_value_and_no_cas_replaces_it(tmp_path):
     with (
         serving(tmp_path, "redis-server", ["--bind", "127.0.0.1"], "Ready to accept") as node,
         closing(RedisClient(node, reads_here=False)) as client,
-        closing(Link(node.address, node.port)) as link,
+        closing(RedisConnection(node.address, node.port)) as link,
     ):
         for text in ("\0\0", ""):
-            link.ask("SET", "key", text)
+            link.execute("SET", "key", text)
             assert [client.cas("key", old, 2) for old in (None, 1, text)] == [Mismatch(text)] * 3
             assert client.read("key") == text
             assert client.transact([("r", "key", None)]) == [("r", "key", text)]

@@ -17,7 +17,7 @@ from splitbrain.harness.environments import namespace
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.client_threads import ClientLoops, in_client_thread
-from splitbrain.harness.systems.user_client import OwnClient
+from splitbrain.harness.systems.user_client import UserClient
 from support.waiting import eventually
 
 LONG_S = 60.0
@@ -106,7 +106,7 @@ def outcome(operation, *arguments, limit_s=LONG_S):
     made: list[Register] = []
 
     async def main():
-        client = OwnClient(lambda: made.append(Register()) or made[0], LONG_S, (RefusedError,))
+        client = UserClient(lambda: made.append(Register()) or made[0], LONG_S, (RefusedError,))
         await client.open()
         client.timeout_s = limit_s
         try:
@@ -137,7 +137,7 @@ def test_methods_may_block_or_be_coroutines():
         ("raise_definite", "Definite: read only"),
         ("fail", "Indefinite: OSError: connection reset"),
         ("cancel", "Indefinite: CancelledError: raised by the client itself"),
-        ("answer_strangely", "Indefinite: returned a object that is no JSON value"),
+        ("answer_strangely", "UnrecordableResult: returned a object that is no JSON value"),
         ("fail_strangely", "Indefinite: NamelessError: an error without a text"),
         ("exit", "Indefinite: RuntimeError: the client raised SystemExit: no way"),
         ("exit_later", "Indefinite: RuntimeError: the client raised SystemExit: no way"),
@@ -159,7 +159,7 @@ def test_after_an_error_that_proves_nothing_the_next_call_gets_a_new_client(oper
     made = []
 
     async def main():
-        client = OwnClient(lambda: made.append(Register()) or made[-1], LONG_S, (RefusedError,))
+        client = UserClient(lambda: made.append(Register()) or made[-1], LONG_S, (RefusedError,))
         await client.open()
         for definite in ("refuse", "read"):
             await called(client, definite, *([1] if definite == "read" else []))
@@ -181,14 +181,14 @@ def test_a_client_that_cannot_be_opened_did_nothing():
         raise OSError("connection refused")
 
     with pytest.raises(Definite, match="connection refused"):
-        asyncio.run(OwnClient(refuse, LONG_S).open())
+        asyncio.run(UserClient(refuse, LONG_S).open())
 
 
 def test_a_client_may_be_made_by_a_coroutine():
     async def connect():
         return Register()
 
-    assert asyncio.run(called(OwnClient(connect, LONG_S), "read", 3)) == 3
+    assert asyncio.run(called(UserClient(connect, LONG_S), "read", 3)) == 3
 
 
 # -- where coroutines run ----------------------------------------------------------------------------------------------
@@ -226,7 +226,7 @@ def with_clients(count, main):
         loops = ClientLoops()
         Sharing.lock, Sharing.meeting = asyncio.Lock(), threading.Barrier(count)
         Sharing.is_blocking = threading.Event()
-        return await main(loops, [OwnClient(Sharing, LONG_S, (), loops) for _ in range(count)])
+        return await main(loops, [UserClient(Sharing, LONG_S, (), loops) for _ in range(count)])
 
     return asyncio.run(run())
 
@@ -264,7 +264,7 @@ def test_clients_that_block_and_share_what_is_tied_to_a_loop_go_on_to_share_it()
         await clients[1].call("take")
         loops.are_apart = True
         await clients[0].open()
-        loops.note_error(RuntimeError("<asyncio.locks.Lock object> is bound to a different event loop"))
+        loops.record_error(RuntimeError("<asyncio.locks.Lock object> is bound to a different event loop"))
         await asyncio.gather(*(client.call("take") for client in clients))
         await hang(clients[0])
         return loops.are_apart, list(loops.blocking)
@@ -288,7 +288,7 @@ def test_a_client_that_is_made_too_late_is_closed():
 
     while not begun.is_set():  # on a busy machine, the time may be over before its thread starts
         with pytest.raises(Definite, match="timed out"):
-            asyncio.run(OwnClient(Late, 0.05).open())
+            asyncio.run(UserClient(Late, 0.05).open())
     given_up.set()
     assert closed.wait(LONG_S)
 
@@ -302,7 +302,7 @@ def test_a_client_that_fails_halfway_does_not_keep_its_connections():
             raise ConnectionRefusedError
 
     with pytest.raises(Definite) as raised:
-        asyncio.run(OwnClient(Halfway, LONG_S).open())
+        asyncio.run(UserClient(Halfway, LONG_S).open())
     assert dropped.wait(LONG_S), raised
 
 
@@ -334,7 +334,7 @@ def test_close_is_awaited_but_not_for_ever(how, limit_s):
 
     async def main():
         loops = ClientLoops()
-        client = OwnClient(lambda: made, LONG_S, (), loops)
+        client = UserClient(lambda: made, LONG_S, (), loops)
         await client.call("read")
         client.close()
         await loops.finish(limit_s)
@@ -366,7 +366,7 @@ def calls_until_the_end(*calls):
     """The number of calls, given in turn, until the run is ended, and the reason."""
 
     async def main():
-        client = OwnClient(Mistaken, LONG_S)
+        client = UserClient(Mistaken, LONG_S)
         for number in range(1, 101):
             operation, *arguments = calls[number % len(calls)]
             try:
@@ -394,7 +394,7 @@ def test_a_run_whose_first_calls_all_end_in_the_same_mistake_ends(calls, count, 
     assert found == count
     if count is not None:
         assert re.search(
-            rf"the first {min(count, 30)} calls .*Error: .*\(.*test_own_clients.py:({line}|{line + 4})\)$", reason
+            rf"the first {min(count, 30)} calls .*Error: .*\(.*test_user_client.py:({line}|{line + 4})\)$", reason
         )
 
 

@@ -27,7 +27,7 @@ from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.judge import competition
+from splitbrain.harness.run.judge import count_overlaps
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.client import Indefinite
@@ -72,8 +72,8 @@ class Bench:
         pass
 
     async def call(self, operation, *arguments):
-        if self.only_registers and operation in cas_objects.RECIPES:
-            return await cas_objects.carry_out(self.call, operation, *arguments)
+        if self.only_registers and operation in cas_objects.TRANSITIONS:
+            return await cas_objects.execute_with_cas(self.call, operation, *arguments)
         await self.travel()
         result = getattr(self.objects, operation)(*arguments)
         result = list(result) if isinstance(result, list) else dict(result) if isinstance(result, dict) else result
@@ -168,7 +168,7 @@ def test_updates_compete_in_every_workload_however_fast_the_system_is(name, simu
     """Here each operation takes a millisecond, and there is one in 50 ms."""
     workload = WORKLOADS[name]()
     schedule = simulate(workload.generator(Pace(6, nodes=1, rate=20.0)), workers=6, latency_ms=1, limit=400)
-    updates, pairs = competition(schedule.events, workload.reads)
+    updates, pairs = count_overlaps(schedule.events, workload.reads)
     assert updates >= 100
     assert pairs >= 5
 

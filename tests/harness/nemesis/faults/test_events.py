@@ -116,7 +116,7 @@ def test_a_strike_of_a_schedule_can_be_aimed_anew():
 def test_a_strike_that_no_run_could_have_recorded_is_refused(wrong):
     asked = {"kind": "power", "record": "vote"}
     window = FaultWindow("events", 1, 2, asked, {**asked, "nodes": ["n1"], "after_ms": 0, **wrong})
-    with pytest.raises(UsageError, match="leave it out to aim the fault anew"):
+    with pytest.raises(UsageError, match="omit it to choose new targets"):
         define_case(seed=1, schedule=[window])
 
 
