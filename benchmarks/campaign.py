@@ -20,8 +20,8 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from splitbrain.harness.campaign.create import create
-from splitbrain.harness.campaign.load_plan import load, parse_seeds
+from splitbrain.harness.campaign.create import create_campaign
+from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
 from splitbrain.harness.campaign.on_failure_hook import FailureHook
 from splitbrain.harness.campaign.pool import RunLimits, run_all
 from splitbrain.harness.campaign.runner import CampaignRunner, Executor
@@ -37,11 +37,13 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=2)
     options = parser.parse_args()
     axes = {"env": ["sim"], "nodes": [3], "nemesis": ["partition"], "interval": [0.5], "rate": [50]}
-    plan = load(None, {"axes": axes, "seeds": parse_seeds(str(options.runs)), "time_limit_s": 2, "jobs": options.jobs})
+    plan = load_plan(
+        None, {"axes": axes, "seeds": parse_seeds(str(options.runs)), "time_limit_s": 2, "jobs": options.jobs}
+    )
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
         engine = engine_of(options.engine, options.jobs, stack)
         before_s = time.process_time()
-        campaign = create(Path(scratch, "store"), plan)
+        campaign = create_campaign(Path(scratch, "store"), plan)
         started_s, began = time.process_time(), time.monotonic()
         with CampaignProgress("benchmark") as progress:
             summary = CampaignRunner(campaign, plan, engine, progress, FailureHook(campaign.store, None)).run()
@@ -75,12 +77,12 @@ def engine_of(name: str, jobs: int, stack: ExitStack) -> Executor:
     stack.enter_context(cluster)
     if hollow:
         dask_pool.run_remotely = nothing
-    return dask_pool.connect(cluster.scheduler_address, whole=False)
+    return dask_pool.connect(cluster.scheduler_address, keep_all_files=False)
 
 
 def nothing(assignment: Assignment, limits: RunLimits, whole: bool) -> bytes:
     """What a worker gives back of a run, without having made one; as large as a valid run's results are."""
-    from splitbrain.harness.campaign.dask_pool import RemoteRun, pack
+    from splitbrain.harness.campaign.dask_pool import RemoteRun, pack_run
 
     row = Row(
         run=f"{assignment.campaign}/{assignment.job}",
@@ -94,7 +96,7 @@ def nothing(assignment: Assignment, limits: RunLimits, whole: bool) -> bytes:
         seconds=0.0,
         keeps="results",
     )
-    return pack(RemoteRun(row, {"results.json": bytes(2000), "test.json": bytes(800)}))
+    return pack_run(RemoteRun(row, {"results.json": bytes(2000), "test.json": bytes(800)}))
 
 
 if __name__ == "__main__":

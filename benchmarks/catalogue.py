@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.index import FILE, opened
+from splitbrain.harness.catalogue.index import FILE, open_catalogue
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.signature import Signature
 
@@ -38,7 +38,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=100_000)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as store:
-        with opened(Path(store)) as known:
+        with open_catalogue(Path(store)) as known:
             for first in range(0, options.rows, _BATCH):
                 known.add(rows(first, min(first + _BATCH, options.rows)))
         size = Path(store, FILE).stat().st_size

@@ -28,7 +28,7 @@ from playwright.sync_api import Page, sync_playwright
 RUN = "--env sim --mutant Q1 --nemesis partition,clock,kill,pause --interval 3 --time-limit 20 --seed 7"
 ZOOM, BACK = "axis.zoom(0.5, page.window.begin_ms)", "axis.zoom(2, page.window.begin_ms)"
 STEPS = (*[ZOOM] * 8, "axis.pan(0.3)", "axis.pan(-0.6)", *[BACK] * 8)
-FINISH = """drawStale(isInSight);
+FINISH = """drawStale(isVisible);
     for (const one of charts) if (!one.stale) one.canvas.getContext("2d").getImageData(0, 0, 1, 1)"""
 
 

@@ -22,7 +22,7 @@ from urllib.request import urlopen
 
 from catalogue import rows
 
-from splitbrain.harness.catalogue.index import opened
+from splitbrain.harness.catalogue.index import open_catalogue
 
 FILTERS = ("page=900", "verdict=invalid", "nemesis=kill&version=1.3", "nemesis=pause", "system=raft")
 ADDRESSES = ("/", *(f"/?{given}" for given in (*FILTERS, "system=raft&nemesis=kill")), "/campaigns")
@@ -39,7 +39,7 @@ def main() -> None:
     parser.add_argument("--times", type=int, default=9, help="requests of each address")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as store:
-        with opened(Path(store)) as known:
+        with open_catalogue(Path(store)) as known:
             for first in range(0, options.rows, _BATCH):
                 known.add(rows(first, min(first + _BATCH, options.rows)))
         command = [sys.executable, "-m", "splitbrain", "serve", "--port", "0", "--store", store]

@@ -1,7 +1,8 @@
 """Audit a campaign: compare its runs with its plan and with its summary.
 
-A planned run may be absent for one reason only: the campaign ended by its budget before its turn, and the summary does
-not list it. Any other run that is absent, unreadable or contradictory is `missing`, and the campaign is not valid.
+A planned run may be absent only if the campaign's budget ran out before the run started and the summary does not list
+it. Any other run that is absent, unreadable or contradictory is reported as `missing`, and the campaign is then not
+valid.
 """
 
 from __future__ import annotations
@@ -14,19 +15,23 @@ import msgspec
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
-from splitbrain.harness.campaign.expand_plan import shard_of
+from splitbrain.harness.campaign.expand_plan import select_shard
 from splitbrain.harness.campaign.gate import PlannedRuns
 from splitbrain.harness.catalogue.cells import Job
-from splitbrain.harness.catalogue.legacy_names import renamed_text
-from splitbrain.harness.catalogue.row import Row, counts_of
-from splitbrain.harness.catalogue.row_builder import RunRecord, job_and_attempt, missing_file, read_record
+from splitbrain.harness.catalogue.legacy_names import upgrade_text
+from splitbrain.harness.catalogue.row import Row, count_outcomes
+from splitbrain.harness.catalogue.row_builder import RunRecord, find_missing_file, parse_run_name, read_record
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import save, sync
 from splitbrain.harness.untrusted_files import BadRecord, Count, Integer
 
 
 class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One run in a campaign's summary."""
+    """One run in a campaign's summary.
+
+    `other_signatures` are the signatures of the violations after the first. `same_check_signatures` are those among
+    them that come from the same check as `signature`.
+    """
 
     run: str
     env: str
@@ -37,6 +42,7 @@ class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
     cell: str
     ended: str
     other_signatures: tuple[str, ...] = ()
+    same_check_signatures: tuple[str, ...] = ()
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -56,9 +62,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True):
-    """The rows that count, in order of time, and the plan that they are held against.
+    """The result of comparing a campaign's runs with its plan.
 
-    `records` are the runs without any problem. `problems` is what is missing, apart from shards that were not merged.
+    `rows` are the finished runs in order of their start times, and `records` are the finished runs that have no
+    problem. `problems` describes the missing and damaged runs, except those of shards that were not merged.
     """
 
     definition: Definition
@@ -68,41 +75,45 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True):
     problems: Sequence[str]
 
 
-def audit(campaign: CampaignDirectory, ending: bool = False) -> Audit:
-    """Return the audit of a campaign. `ending`: it has just finished, and its summary is still to be written.
+def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) -> Audit:
+    """Compare the runs of a campaign with its plan and summary. Raises `UsageError` if its definition is unreadable.
 
-    Raises `UsageError` if its definition is unreadable.
+    Set `before_summary` if the campaign has just finished and its summary has not been written yet.
     """
     definition = campaign.definition()
     jobs = {job.key: job for job in definition.jobs()}
-    found = [(record, _problem(record, definition, jobs)) for record in map(read_record, campaign.runs())]
-    problems = {record.run.name: problem for record, problem in found if problem is not None}
-    counted = [record for record, problem in found if record.finished and (problem is None or _planned(record, jobs))]
-    problems |= _repeated(counted)
-    finished = ending or campaign.finished
+    checked = [(record, _find_problem(record, definition, jobs)) for record in map(read_record, campaign.runs())]
+    problems = {record.run.name: problem for record, problem in checked if problem is not None}
+    counted = [
+        record
+        for record, problem in checked
+        if record.finished and (problem is None or _matches_planned_job(record, jobs))
+    ]
+    problems |= _find_repeated_jobs(counted)
+    finished = before_summary or campaign.finished
     if finished:
-        for record, _ in found:
+        for record, _ in checked:
             if record.row is None:
                 problems.setdefault(record.run.name, "row.json is missing")
     rows = {record.run.name: record.row for record in counted if record.row is not None}
-    unmerged = _unmerged(definition, jobs, {record.job for record in counted})
-    sentences = [f"{short(name)}: {problem}" for name, problem in problems.items()]
-    if finished and not ending:
-        sentences += _compare_with_summary(campaign, rows, problems, len(jobs), unmerged)
+    unmerged = _describe_unmerged_shards(definition, jobs, {record.job for record in counted})
+    messages = [f"{short(name)}: {problem}" for name, problem in problems.items()]
+    if finished and not before_summary:
+        messages += _compare_with_summary(campaign, rows, problems, len(jobs), unmerged)
     cells = list({job.number: job.cell for job in jobs.values()}.values())
     return Audit(
         definition=definition,
-        planned=PlannedRuns(cells, len(jobs), finished, [*sentences, *unmerged], definition.began, definition.shard),
+        planned=PlannedRuns(cells, len(jobs), finished, [*messages, *unmerged], definition.began, definition.shard),
         rows=sorted(rows.values(), key=lambda row: (row.began, row.run)),
         records=[record for record in counted if record.run.name not in problems],
-        problems=sentences,
+        problems=messages,
     )
 
 
 def write_summary(campaign: CampaignDirectory) -> Summary:
     """Save and return the summary of a campaign that has finished."""
-    found = audit(campaign, ending=True)
-    summary = summarise(campaign, found.planned.runs, found.rows, found.planned.missing)
+    audit = audit_campaign(campaign, before_summary=True)
+    summary = summarise(campaign, audit.planned.runs, audit.rows, audit.planned.missing)
     save(campaign.summary, summary)
     sync(campaign.summary, campaign.path)
     return summary
@@ -114,7 +125,7 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
     return Summary(
         campaign=str(campaign.path),
         verdict=merge([*unknown, *(row.verdict.verdict for row in rows)]),
-        counts=counts_of(rows),
+        counts=count_outcomes(rows),
         planned=planned,
         runs=[
             RunSummary(
@@ -127,6 +138,9 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
                 cell=str(row.cell),
                 ended=row.ended,
                 other_signatures=tuple(map(str, row.signatures[1:])),
+                same_check_signatures=tuple(
+                    str(other) for other in row.signatures[1:] if other.checker == row.signatures[0].checker
+                ),
             )
             for row in rows
         ],
@@ -135,12 +149,12 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
     )
 
 
-# -- runs against the plan
+# -- comparing runs with the plan
 
 
-def _problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job]) -> str | None:
-    """Return what is wrong with a run: with its own files, or with its place in this campaign."""
-    key, attempt = job_and_attempt(record.run.name)
+def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job]) -> str | None:
+    """Return an error message if a run's files are damaged or the run does not belong to this campaign."""
+    key, attempt = parse_run_name(record.run.name)
     job, assignment = jobs.get(key), record.assignment
     if job is None:
         return "not in the plan"
@@ -150,36 +164,40 @@ def _problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job])
         return "job.json belongs to another run"
     if (assignment.cell, assignment.seed) != (job.cell, job.seed):
         return "the cell or seed in job.json differs from the plan"
-    return record.problem or missing_file(record)
+    return record.problem or find_missing_file(record)
 
 
-def _planned(record: RunRecord, jobs: Mapping[str, Job]) -> bool:
-    """Return whether the plan has this very run, so that its row counts even if something is wrong with it."""
+def _matches_planned_job(record: RunRecord, jobs: Mapping[str, Job]) -> bool:
+    """Return whether the run's job, cell and seed are in the plan. Its row then counts even if it has a problem."""
     job = jobs.get(record.job)
     return job is not None and record.row is not None and record.row.cell_and_seed == (job.cell, job.seed)
 
 
-def _repeated(records: Iterable[RunRecord]) -> dict[str, str]:
-    """Return the runs whose job has finished more than once: only an unfinished attempt is ever repeated."""
+def _find_repeated_jobs(records: Iterable[RunRecord]) -> dict[str, str]:
+    """Return an error by run name for jobs that finished more than once. Only unfinished attempts may be repeated."""
     runs = [(record.run.name, record.job) for record in records]
     counts = Counter(job for _, job in runs)
     return {name: "its job has another finished run" for name, job in runs if counts[job] > 1}
 
 
-def _unmerged(definition: Definition, jobs: Mapping[str, Job], made: set[str]) -> list[str]:
-    """Return a sentence for each shard that was not merged."""
+def _describe_unmerged_shards(definition: Definition, jobs: Mapping[str, Job], finished_jobs: set[str]) -> list[str]:
+    """Return a message for each shard that a merged campaign lacks.
+
+    These messages are stored in `summary.json`, and `_compare_with_summary` removes the stored duplicates by comparing
+    strings. Keep their wording.
+    """
     if not definition.parts:
         return []
     count = max(count for _, count in definition.parts)
     absent = sorted(set(range(1, count + 1)) - {index for index, _ in definition.parts})
-    sentences = []
+    messages = []
     for index in absent:
-        keys = [job.key for job in shard_of(list(jobs.values()), index, count) if job.key not in made]
-        sentences += [f"shard {index} of {count}: {len(keys)} runs were not merged"] if keys else []
-    return sentences
+        keys = [job.key for job in select_shard(list(jobs.values()), index, count) if job.key not in finished_jobs]
+        messages += [f"shard {index} of {count}: {len(keys)} runs were not merged"] if keys else []
+    return messages
 
 
-# -- runs against the summary
+# -- comparing runs with the summary
 
 
 def _compare_with_summary(
@@ -189,7 +207,7 @@ def _compare_with_summary(
     planned: int,
     unmerged: Sequence[str],
 ) -> Iterator[str]:
-    """Yield where the summary differs from the runs."""
+    """Yield a message for each difference between `summary.json` and the runs on disk."""
     try:
         summary = untrusted_files.load(campaign.summary, Summary)
     except BadRecord as error:
@@ -203,25 +221,26 @@ def _compare_with_summary(
             yield f"{short(name)}: missing, but {short(run.verdict)} in summary.json"
         elif row is not None and row.verdict.value != run.verdict:
             yield f"{short(name)}: {row.verdict}, but {short(run.verdict)} in summary.json"
-        elif row is not None and (row.seed, renamed_text(str(row.cell))) != (run.seed, renamed_text(run.cell)):
+        elif row is not None and (row.seed, upgrade_text(str(row.cell))) != (run.seed, upgrade_text(run.cell)):
             yield f"{short(name)}: the cell or seed in summary.json differs"
     yield from (f"{short(name)}: not in summary.json" for name in rows if name not in listed and name not in problems)
-    yield from _self_contradictions(summary, len(listed), planned)
+    yield from _find_summary_inconsistencies(summary, len(listed), planned)
 
 
-def _self_contradictions(summary: Summary, distinct: int, planned: int) -> Iterator[str]:
-    """Yield where the summary contradicts itself or the definition."""
+def _find_summary_inconsistencies(summary: Summary, distinct_runs: int, planned: int) -> Iterator[str]:
+    """Yield a message for each way in which the summary contradicts itself or the campaign's definition."""
     listed = Counter(run.verdict for run in summary.runs)
     counts = {name: count for name, count in summary.counts.items() if count}
-    if counts != dict(listed) or distinct != len(summary.runs):
+    if counts != dict(listed) or distinct_runs != len(summary.runs):
         claimed = ", ".join(f"{count} {short(name, 40)}" for name, count in counts.items()) or "none"
         yield f"summary.json counts {claimed}, which is not what it lists ({len(summary.runs)} runs)"
-    verdicts = [*(Verdict.UNKNOWN for _ in summary.missing), *map(_verdict, listed)]
+    verdicts = [*(Verdict.UNKNOWN for _ in summary.missing), *map(_parse_verdict, listed)]
     if merge(verdicts) is not summary.verdict:
         yield f"summary.json says {summary.verdict}, which does not follow from the runs it lists"
     if summary.planned != planned:
         yield f"summary.json has {summary.planned} planned runs, campaign.json {planned}"
 
 
-def _verdict(outcome: str) -> Verdict:
+def _parse_verdict(outcome: str) -> Verdict:
+    """Return the verdict with this name, or unknown for any other outcome."""
     return Verdict(outcome) if outcome in list(Verdict) else Verdict.UNKNOWN

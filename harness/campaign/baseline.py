@@ -1,4 +1,4 @@
-"""The baseline: a file with known, accepted failures, and the rule by which it recognises them."""
+"""The baseline: a file of known, accepted failures, and the rules that match failures against it."""
 
 from __future__ import annotations
 
@@ -20,11 +20,21 @@ from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 
 SCHEMA = 1
-_RAFT = "raft"
+
+_UNDERSCORE_INSENSITIVE_SYSTEMS = frozenset({"raft"})
+"""Frozen for existing files: the systems for which a scope treats `snapshot_entries` and `snapshot-entries` as equal.
+
+Stored baselines and rows contain the tuning as the user typed it, and do not record that the system accepts both forms.
+Dropping the rule would reject failures that they accept, and applying it to all systems would accept additional ones.
+"""
 
 
 class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What was tested. The other axes of a cell, such as its faults, only decide how likely a bug is to show."""
+    """The configuration in which a failure is accepted.
+
+    The other axes of a cell, such as its faults, are not part of the scope: they only affect how likely a bug is to
+    appear.
+    """
 
     system: str
     workload: str | None
@@ -32,44 +42,47 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     mutant: str | None = None
 
     @classmethod
-    def of(cls, cell: Cell) -> Scope:
-        return cls(cell.system, cell.workload, cell.tuning, cell.mutant).normalized()
+    def from_cell(cls, cell: Cell) -> Scope:
+        return cls(cell.system, cell.workload, cell.tuning, cell.mutant).normalize()
 
-    def normalized(self) -> Scope:
-        """Return the scope as it is compared: the order of settings and the spelling of a path do not matter."""
-        tuning = ",".join(sorted(self._settings())) or None
-        return Scope(_relative(self.system), self.workload and _relative(self.workload), tuning, self.mutant)
-
-    def includes(self, cell: Cell, spellings: Spellings) -> bool:
-        """Return whether these options would have selected what a run of that cell tested."""
-        ours, tested = self.normalized(), Scope.of(cell)
-        return (
-            ours.system in (tested.system, *map(_relative, spellings.systems))
-            and ours.workload in (tested.workload, *(name and _relative(name) for name in spellings.workloads))
-            and (ours._settings() ^ tested._settings()) <= set(spellings.default_tuning)
-            and ours.mutant == tested.mutant
+    def normalize(self) -> Scope:
+        """Return the scope in canonical form, with sorted settings and normalized paths."""
+        tuning = ",".join(sorted(self._parse_tuning())) or None
+        return Scope(
+            _normalize_path(self.system), self.workload and _normalize_path(self.workload), tuning, self.mutant
         )
 
-    def _settings(self) -> set[str]:
-        """Return the settings, each with the last value given. The built-in Raft takes `_` for `-`."""
+    def includes(self, cell: Cell, spellings: Spellings) -> bool:
+        """Return whether the scope selects the same system, workload, tuning and mutant as a run of `cell`."""
+        scope, tested = self.normalize(), Scope.from_cell(cell)
+        return (
+            scope.system in (tested.system, *map(_normalize_path, spellings.systems))
+            and scope.workload in (tested.workload, *(name and _normalize_path(name) for name in spellings.workloads))
+            and (scope._parse_tuning() ^ tested._parse_tuning()) <= set(spellings.default_tuning)
+            and scope.mutant == tested.mutant
+        )
+
+    def _parse_tuning(self) -> set[str]:
+        """Return the tuning as a set of `name=value` strings. The last value of a repeated name wins."""
         tuning = self.tuning or ""
-        parts = (tuning.replace("_", "-") if self.system == _RAFT else tuning).split(",")
-        return set({part.partition("=")[0]: part for part in parts if part}.values())
+        if self.system in _UNDERSCORE_INSENSITIVE_SYSTEMS:
+            tuning = tuning.replace("_", "-")
+        return set({part.partition("=")[0]: part for part in tuning.split(",") if part}.values())
 
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
 
 
-def _relative(name: str) -> str:
-    """Return a file in the working directory by its relative path, which is the same in every checkout."""
+def _normalize_path(name: str) -> str:
+    """Make a path inside the working directory relative, so that it is the same in every checkout."""
     return os.path.normpath(name.removeprefix(os.getcwd() + os.sep)) if os.sep in name else name
 
 
 class AcceptedFailure(msgspec.Struct, frozen=True):
-    """A known failure. `note` is for people, such as the number of an issue.
+    """A known failure. `note` is free text, such as an issue number.
 
-    Without a `scope`, as earlier releases wrote it, it applies everywhere. Such a signature is a legacy one, and so is
-    one that was taken from a run of such a release: `legacy`.
+    Entries written by earlier releases have no `scope`. They apply to every run, and their signature is a legacy
+    signature. `legacy` marks an entry that has a scope but whose signature was taken from a run of such a release.
     """
 
     signature: Signature
@@ -89,9 +102,10 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
 
 
 class Baseline(msgspec.Struct, frozen=True):
-    """The content of the file. `baseline` is the schema's number, and tells the file from other JSON.
+    """The content of a baseline file. `baseline` is the schema version, and distinguishes the file from other JSON.
 
-    `every_check`: it lists all checks that failed in a run. Older ones have the first, which stands for the others.
+    `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
+    then also accepts the others.
     """
 
     baseline: Integer
@@ -100,14 +114,18 @@ class Baseline(msgspec.Struct, frozen=True):
     every_check: bool = False
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
-        """Return the entries that accept one failure of a run.
+        """Return the entries that accept the failure of `row` with this signature.
 
-        A legacy signature accepts all that its check found, since earlier releases stopped at the first violation.
+        A legacy signature accepts every violation that its check found, because earlier releases stopped at the first.
         """
         if signature is None:
             return []
         legacy = row.legacy_signatures or [failure for failure in row.failures if failure is not None]
-        covering = [old for old in legacy if old.checker == signature.checker] if self.every_check else legacy[:1]
+        covering = (
+            [legacy_signature for legacy_signature in legacy if legacy_signature.checker == signature.checker]
+            if self.every_check
+            else legacy[:1]
+        )
         return [
             entry
             for entry in self.failures
@@ -119,22 +137,22 @@ class Baseline(msgspec.Struct, frozen=True):
         return bool(self.find(row, signature))
 
     def accepts_exactly(self, row: Row) -> bool:
-        """Return whether it lists each failure of the run, so that none is excused by a legacy signature."""
+        """Return whether every failure of the run has its own entry, without relying on a legacy signature."""
         return all(any(not entry.is_legacy for entry in self.find(row, failure)) for failure in row.failures)
 
-    def unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
-        """Return the entries that no run had, except those whose scope was not tested."""
+    def find_unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
+        """Return the entries that match no failure in `rows`, except entries whose scope was not tested."""
         used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
         distinct = {(row.cell, row.spellings): row for row in rows}.values()
         tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))]
         return sorted(set(tested) - used, key=_sort_key)
 
 
-EMPTY = Baseline(SCHEMA, every_check=True)
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True)
 
 
-def read(path: Path) -> Baseline:
-    """Return the baseline in a file. Raises `UsageError` if it has none."""
+def read_baseline(path: Path) -> Baseline:
+    """Read a baseline file. Raises `UsageError` if it is unreadable, malformed or of another schema."""
     hint = "create one with splitbrain gate --write-baseline"
     try:
         content = untrusted_files.read(path, follow=True)
@@ -152,8 +170,8 @@ def read(path: Path) -> Baseline:
     return baseline
 
 
-def write(path: Path, rows: Iterable[Row], before: Baseline = EMPTY) -> Baseline:
-    """Write and return a baseline that accepts the failures of these rows, and those of `before`.
+def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
+    """Write and return a baseline that accepts the failures of `rows` and the entries of `previous`.
 
     A legacy entry that matches a run is replaced by that run's failures, which inherit its note. Raises `UsageError` if
     the file is not writable.
@@ -162,13 +180,15 @@ def write(path: Path, rows: Iterable[Row], before: Baseline = EMPTY) -> Baseline
     replaced: set[AcceptedFailure] = set()
     for row in rows:
         for signature in filter(None, row.failures):
-            matches = before.find(row, signature)
+            matches = previous.find(row, signature)
             if all(entry.is_legacy for entry in matches):
                 note = next((entry.note for entry in matches if entry.note), "")
-                added.append(AcceptedFailure(signature, note, Scope.of(row.cell), legacy=not row.legacy_signatures))
+                added.append(
+                    AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
+                )
             replaced.update(entry for entry in matches if entry.is_legacy)
-    kept = [entry for entry in before.failures if entry not in replaced]
-    distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *kept]}
+    unchanged = [entry for entry in previous.failures if entry not in replaced]
+    distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
     baseline = Baseline(SCHEMA, sorted(distinct.values(), key=_sort_key), every_check=True)
     try:
         save(path, baseline)

@@ -1,15 +1,16 @@
 """The directory of a campaign: its definition, and a directory for each of its runs.
 
     STORE/<campaign>/campaign.json      the definition: plan, cells, seeds, shard; written once
-    STORE/<campaign>/<job>/job.json     the run was started; written before it starts
-    STORE/<campaign>/<job>/check.state  whether it has found a violation, in case it cannot save its results
-    STORE/<campaign>/<job>/row.json     the run has ended, and how; written last
+    STORE/<campaign>/<job>/job.json     the run's assignment; written before the run starts
+    STORE/<campaign>/<job>/check.state  whether the run found a violation, in case it cannot save its results
+    STORE/<campaign>/<job>/row.json     the run's outcome; written last
     STORE/<campaign>/<job>.2/           the second attempt, after the first was interrupted
-    STORE/<campaign>/summary.json       what the campaign printed at its end
-    STORE/<campaign>/report.md          the morning report
-    STORE/<campaign>/report.html        the same as a page
+    STORE/<campaign>/summary.json       the summary that the campaign printed at its end
+    STORE/<campaign>/report.md          the report in Markdown
+    STORE/<campaign>/report.html        the report in HTML
 
-These files are the only state: after a kill at any moment they say what is done and what was under way.
+These files are the only state. Whenever the process is killed, they show which runs had finished and which were in
+progress.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.campaign.expand_plan import cells_of, jobs_of, seeds_of, shard_of
-from splitbrain.harness.campaign.load_plan import load
-from splitbrain.harness.campaign.plan import MOST_RUNS, NONE, Plan
+from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
+from splitbrain.harness.campaign.load_plan import load_plan
+from splitbrain.harness.campaign.plan import MAX_RUNS, NONE, Plan
 from splitbrain.harness.catalogue import legacy_names
 from splitbrain.harness.catalogue.cells import Cell, Job
 from splitbrain.harness.catalogue.run_files import Assignment, NameOrNone, Seed
@@ -46,22 +47,23 @@ from splitbrain.harness.workloads import WORKLOADS
 
 SCHEMA = 1
 
-CAMPAIGN = "campaign.json"
-PRUNED = "campaign.json.pruned"
-"""Takes the place of the definition once a campaign is being pruned, and stays as long as files of others do."""
-JOB = r"-?\d{3,}--?\d+(?:\.\d+)?"
+CAMPAIGN_FILE = "campaign.json"
+PRUNED_MARKER = "campaign.json.pruned"
+"""Replaces `campaign.json` when pruning starts, and remains as long as the directory contains files of the user."""
+RUN_DIRECTORY_PATTERN = r"-?\d{3,}--?\d+(?:\.\d+)?"
 """The name of the directory of a run."""
 _RUN_FILES = ("job.json", "row.json", DEFINITION, RESULTS)
 """A directory with one of these files is a run, whatever its name."""
 
-Index = Annotated[int, msgspec.Meta(ge=1, le=MOST_RUNS)]
+Index = Annotated[int, msgspec.Meta(ge=1, le=MAX_RUNS)]
 Shard = tuple[Index, Index]
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
-    """A campaign, from which its jobs follow. `shard` is (index, count); `failed` is run first.
+    """The content of `campaign.json`, which determines the campaign's jobs.
 
-    `parts` are the shards it was merged from, if it was.
+    `failed` lists earlier failures, which are run first. `shard` is (index, count). For a merged campaign, `parts`
+    lists the shards that it was merged from.
     """
 
     schema: Integer = SCHEMA
@@ -77,29 +79,32 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
 
     def load_plan(self) -> Plan:
         """Return the plan, validated like one from a user. Raises `UsageError`."""
-        return load(None, self.plan)
+        return load_plan(None, self.plan)
 
     def resume_command(self, path: Path) -> str:
         """Return the command that continues the campaign in that directory."""
-        return " ".join(["splitbrain campaign", shell(str(path)), "--resume", *self.own_code()])
+        return " ".join(["splitbrain campaign", shell(str(path)), "--resume", *self.user_code_options()])
 
-    def own_code(self) -> list[str]:
-        """Return the options that name the user's own code, which no record may run, with the rest of their axes."""
+    def user_code_options(self) -> list[str]:
+        """Return `--system` and `--workload` options, with all their values, for the axes that refer to user code.
+
+        A record alone must never cause user code to be imported, so the user has to repeat these options.
+        """
         axes = self.load_plan().axes
-        chosen = (("--system", SYSTEMS, axes.system), ("--workload", WORKLOADS, axes.workload))
+        candidates = (("--system", SYSTEMS, axes.system), ("--workload", WORKLOADS, axes.workload))
         return [
             f"{flag} {shell(','.join(names))}"
-            for flag, registry, names in chosen
+            for flag, registry, names in candidates
             if any(map(registry.is_own_code, names))
         ]
 
     def jobs(self) -> list[Job]:
         """Return the jobs of the campaign, or of its shard, in order."""
-        return shard_of(jobs_of(self.cells, self.seeds, self.failed), *self.shard)
+        return select_shard(expand_jobs(self.cells, self.seeds, self.failed), *self.shard)
 
 
-class _Head(msgspec.Struct, frozen=True):
-    """What the definition of a campaign says in every schema."""
+class _VersionHeader(msgspec.Struct, frozen=True):
+    """The fields of `campaign.json` that every schema version has."""
 
     schema: Integer = SCHEMA
     version: str = ""
@@ -130,26 +135,26 @@ class CampaignDirectory:
 
     @property
     def finished(self) -> bool:
-        """Return whether it came to its end, or to that of its budget; false if it is running or was killed."""
+        """Whether the campaign ran all its jobs or used up its budget. False if it is running or was killed."""
         return self.summary.exists()
 
     def definition(self) -> Definition:
         """Return `campaign.json`. Raises `UsageError` if it is unreadable or contradicts itself."""
-        file = self.path / CAMPAIGN
+        file = self.path / CAMPAIGN_FILE
         try:
             content = untrusted_files.read(file)
-            head = untrusted_files.decode(file, content, _Head)
-            if head.schema > SCHEMA:
+            header = untrusted_files.decode(file, content, _VersionHeader)
+            if header.schema > SCHEMA:
                 raise UsageError(
-                    f"{file}: written by a newer splitbrain, {short(head.version, 40)}, with schema {head.schema}; "
+                    f"{file}: written by a newer splitbrain, {short(header.version, 40)}, with schema {header.schema}; "
                     f"this version reads schema {SCHEMA}"
                 )
             definition = untrusted_files.decode(file, content, Definition)
         except BadRecord as error:
-            raise UsageError(f"{self.path}: not a campaign ({CAMPAIGN}: {error.reason})") from None
-        if legacy_names.is_plan(definition.plan):
-            definition = _renamed(definition)
-        if (problem := _contradiction(definition)) is not None:
+            raise UsageError(f"{self.path}: not a campaign ({CAMPAIGN_FILE}: {error.reason})") from None
+        if legacy_names.is_legacy_plan(definition.plan):
+            definition = _upgrade_definition(definition)
+        if (problem := _compare_with_plan(definition)) is not None:
             raise UsageError(f"{file}: {problem}; restore the file, or start a new campaign")
         return definition
 
@@ -178,10 +183,10 @@ class CampaignDirectory:
             except OSError as error:
                 raise UsageError(f"{file}: {error.strerror}; splitbrain did not write it, so remove it") from None
 
-    def assign(self, job: Job, began: float, campaign: str) -> tuple[Path, Assignment]:
-        """Create the directory of the next attempt at a job; it appears together with its `job.json`.
+    def create_run_directory(self, job: Job, began: float, campaign: str) -> tuple[Path, Assignment]:
+        """Create the directory for the next attempt at a job, atomically with its `job.json`.
 
-        `campaign` is the name in the definition, since the directory may have been renamed.
+        `campaign` is the name in the definition, since the campaign's directory may have been renamed.
         """
         attempt, path = 1, self.path / job.key
         while os.path.lexists(path):
@@ -192,7 +197,7 @@ class CampaignDirectory:
         )
         draft = self.path / f".{path.name}"
         try:
-            clear(draft)
+            remove_draft(draft)
             draft.mkdir()
             save(draft / "job.json", assignment)
             check_state.reserve(draft)
@@ -203,11 +208,13 @@ class CampaignDirectory:
         return path, assignment
 
     def runs(self) -> Iterator[Path]:
-        """Yield everything that is, or should be, a run of the campaign, in order of names."""
+        """Yield every entry that has the name or the files of a run, sorted by name."""
         for path in sorted(self.path.iterdir()):
             if path.name.startswith(".") or is_link_name(path.name):
                 continue
-            if re.fullmatch(JOB, path.name) or (path.is_dir() and any((path / name).exists() for name in _RUN_FILES)):
+            if re.fullmatch(RUN_DIRECTORY_PATTERN, path.name) or (
+                path.is_dir() and any((path / name).exists() for name in _RUN_FILES)
+            ):
                 yield path
 
 
@@ -219,11 +226,11 @@ def create_directory(store: Path, name: str, definition: Definition, now: dateti
     except OSError as error:
         raise UsageError(f"--store {store}: {error.strerror}; name a writable directory") from error
     try:
-        save(path / CAMPAIGN, msgspec.structs.replace(definition, campaign=path.name))
+        save(path / CAMPAIGN_FILE, msgspec.structs.replace(definition, campaign=path.name))
     except EnvironmentFailure as failure:
         shutil.rmtree(path, ignore_errors=True)
         raise UsageError(f"--store {store}: {failure}; make room, or name another directory") from failure
-    sync(path / CAMPAIGN, path, path.parent)
+    sync(path / CAMPAIGN_FILE, path, path.parent)
     return CampaignDirectory(store.resolve(), path)
 
 
@@ -238,7 +245,7 @@ def require_writable(store: Path) -> None:
         raise UsageError(f"--store {store}: Permission denied; name a writable directory")
 
 
-def clear(draft: Path) -> None:
+def remove_draft(draft: Path) -> None:
     """Remove a draft that a killed process left behind."""
     if draft.is_dir() and not draft.is_symlink():
         shutil.rmtree(draft)
@@ -246,40 +253,41 @@ def clear(draft: Path) -> None:
         draft.unlink(missing_ok=True)
 
 
-def _renamed(definition: Definition) -> Definition:
-    """Return the definition of a campaign of version 0.1.0 under today's names."""
+def _upgrade_definition(definition: Definition) -> Definition:
+    """Translate a definition written by version 0.1.0 to current names."""
     return msgspec.structs.replace(
         definition,
-        plan=legacy_names.renamed_plan(definition.plan),
-        cells=[legacy_names.renamed_cell(cell) for cell in definition.cells],
-        failed=[(legacy_names.renamed_cell(cell), seed) for cell, seed in definition.failed],
+        plan=legacy_names.upgrade_plan(definition.plan),
+        cells=[legacy_names.upgrade_cell(cell) for cell in definition.cells],
+        failed=[(legacy_names.upgrade_cell(cell), seed) for cell, seed in definition.failed],
     )
 
 
-def _contradiction(definition: Definition) -> str | None:
-    """Return where the definition differs from its own plan."""
+def _compare_with_plan(definition: Definition) -> str | None:
+    """Return an error message if the definition is inconsistent with the plan that it contains."""
     plan = definition.load_plan()
-    if len(definition.cells) * len(definition.seeds) > MOST_RUNS:
-        return f"more than {MOST_RUNS} runs, the most that a campaign can have"
+    if len(definition.cells) * len(definition.seeds) > MAX_RUNS:
+        return f"more than {MAX_RUNS} runs, the maximum for a campaign"
     if plan.store.is_bounded:
         return "it has a budget for the store, which only the file of a plan may have"
     if any(index > count for index, count in (definition.shard, *definition.parts)):
         return "no such shard"
-    cells, expected = set(definition.cells), set(cells_of(plan))
+    cells, expected = set(definition.cells), set(expand_cells(plan))
     duplicates = len(cells) < len(definition.cells)
-    # Only the machine on which it was created knows what `auto` stood for, or the workload that a system comes with.
-    for axis, open_value in (("env", "auto"), ("workload", NONE)):
-        if open_value in getattr(plan.axes, axis):
-            cells, expected = _without(cells, axis), _without(expected, axis)
+    # Only the machine that created the campaign knows how `auto` and a system's default workload were resolved.
+    for axis, placeholder in (("env", "auto"), ("workload", NONE)):
+        if placeholder in getattr(plan.axes, axis):
+            cells, expected = _blank_axis(cells, axis), _blank_axis(expected, axis)
     if duplicates or cells != expected:
         return "its cells do not match its plan"
     seeds = definition.seeds
     if plan.seeds.fresh is not None:
         matches = len(set(seeds)) == len(seeds) == plan.seeds.fresh
     else:
-        matches = seeds == seeds_of(plan, random.Random(0))
+        matches = seeds == expand_seeds(plan, random.Random(0))
     return None if matches else "its seeds do not match its plan"
 
 
-def _without(cells: Iterable[Cell], axis: str) -> set[Cell]:
+def _blank_axis(cells: Iterable[Cell], axis: str) -> set[Cell]:
+    """Return the cells with one axis set to the empty string, so that comparisons ignore it."""
     return {msgspec.structs.replace(cell, **{axis: ""}) for cell in cells}

@@ -1,7 +1,4 @@
-"""From a plan to its cells, its seeds, and its jobs in the order in which they run.
-
-Pure. Not responsible for drawing fresh seeds, or for knowing what has run.
-"""
+"""Expand a plan into its cells, its seeds, and its jobs in execution order. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -18,28 +15,28 @@ from splitbrain.harness.options import OPTIONS
 _SEED_BITS = 31
 
 
-def cells_of(plan: Plan) -> list[Cell]:
-    """Return every combination of the axes, in their order; existing machines are one cell, whatever `nodes` says."""
+def expand_cells(plan: Plan) -> list[Cell]:
+    """Return every combination of the axes in order. The axis `nodes` is ignored for existing hosts."""
     axes = plan.axes.model_dump()
     combinations = (dict(zip(axes, values, strict=True)) for values in product(*axes.values()))
-    return list(dict.fromkeys(_cell(plan, values) for values in combinations))
+    return list(dict.fromkeys(_build_cell(plan, values) for values in combinations))
 
 
-def _cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
+def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     """Return the cell with these values of the axes, without the options that its environment does not have."""
     env = values["env"]
-    given = {
+    options = {
         name: value
         for name, value in {**values, "hosts": plan.hosts}.items()
         if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and OPTIONS[name].default is None)
     }
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
-        given["rate"] = plan.sim_rate
-    return Cell(**{**given, "nodes": None if env in EXISTING else values["nodes"]}, time_limit=plan.time_limit_s)
+        options["rate"] = plan.sim_rate
+    return Cell(**{**options, "nodes": None if env in EXISTING else values["nodes"]}, time_limit=plan.time_limit_s)
 
 
-def seeds_of(plan: Plan, random: Random) -> list[int]:
-    """Return the seeds of every cell. Fresh ones are drawn, all different."""
+def expand_seeds(plan: Plan, random: Random) -> list[int]:
+    """Return the seeds that each cell is run with. Fresh seeds are sampled from `random` without repetition."""
     seeds = plan.seeds
     if seeds.fresh is not None:
         return random.sample(range(1 << _SEED_BITS), seeds.fresh)
@@ -47,24 +44,24 @@ def seeds_of(plan: Plan, random: Random) -> list[int]:
     return list(range(first, last + 1))
 
 
-def jobs_of(cells: Sequence[Cell], seeds: Sequence[int], failed: Iterable[tuple[Cell, int]]) -> list[Job]:
+def expand_jobs(cells: Sequence[Cell], seeds: Sequence[int], failed: Iterable[tuple[Cell, int]]) -> list[Job]:
     """Return a job for every cell and seed: earlier failures first, then round robin over the cells.
 
-    So a budget that ends early has still covered every cell. An earlier failure is run again even if its seed is not
-    among `seeds`, but not if its cell is not among `cells`.
+    With this order, a campaign whose budget runs out early has still covered every cell. An earlier failure is run
+    again even if its seed is not in `seeds`, but not if its cell is not in `cells`.
     """
     numbers = {cell: number for number, cell in enumerate(cells)}
-    again = [Job(numbers[cell], cell, seed) for cell, seed in failed if cell in numbers]
+    retries = [Job(numbers[cell], cell, seed) for cell, seed in failed if cell in numbers]
     rest = [Job(number, cell, seed) for seed in seeds for cell, number in numbers.items()]
-    return list(dict.fromkeys([*again, *rest]))
+    return list(dict.fromkeys([*retries, *rest]))
 
 
-def shard_of(jobs: Sequence[Job], index: int, count: int) -> list[Job]:
+def select_shard(jobs: Sequence[Job], index: int, count: int) -> list[Job]:
     """Return the jobs of shard `index` of `count`, counted from 1, in order.
 
-    Each job belongs to exactly one shard, whatever failed before on the machine that asks. Each shard has a part of
-    every cell: successive seeds of a cell go to successive shards, as do successive cells of a seed.
+    Each job belongs to exactly one shard, independent of the earlier failures on each machine. Each shard gets a part
+    of every cell: successive seeds of a cell go to successive shards, as do successive cells of a seed.
     """
     seeds = sorted({job.seed for job in jobs})
-    places = {seed: place for place, seed in enumerate(seeds)}
-    return [job for job in jobs if (places[job.seed] + job.number) % count == index - 1]
+    seed_ranks = {seed: rank for rank, seed in enumerate(seeds)}
+    return [job for job in jobs if (seed_ranks[job.seed] + job.number) % count == index - 1]

@@ -1,7 +1,8 @@
-"""Find the campaign that somebody means by a name, a plan or a path.
+"""Find the campaign that a name, a plan file or a path refers to.
 
-Campaigns are known by what they record, since a directory may have been copied or renamed. One whose records are
-missing, such as a copy that broke off, still counts: it may be the newest, and then no older one stands in for it.
+A campaign is identified by its recorded definition, since its directory may have been copied or renamed. A campaign
+whose definition is missing, such as an incomplete copy, is still listed: if it is the newest, an older campaign must
+not be used in its place.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.campaign.audit import audit
-from splitbrain.harness.campaign.create import changed_settings
-from splitbrain.harness.campaign.directory import CAMPAIGN, JOB, PRUNED, CampaignDirectory
-from splitbrain.harness.campaign.load_plan import Table, laid_over, load
+from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.create import describe_plan_changes
+from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN, CampaignDirectory
+from splitbrain.harness.campaign.load_plan import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.catalogue.parse_time import format_time
 from splitbrain.harness.catalogue.run_files import load_assignment
@@ -27,94 +28,96 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
 from splitbrain.harness.untrusted_files import BadRecord, Moment
 
-_STAMPED = rf"(?P<plan>.+)-(?P<time>{STAMP})"
-"""The name that a campaign's directory gets."""
+_CAMPAIGN_NAME_PATTERN = rf"(?P<plan>.+)-(?P<time>{STAMP})"
+"""The name of a campaign's directory: the name of its plan and a timestamp."""
 
 
-_NO_MATTER = ("name", "jobs", "budget", "shrink", "keep", "gate")
+_IGNORED_SETTINGS = ("name", "jobs", "budget", "shrink", "keep", "gate")
 """The settings of a plan that do not change what its runs test."""
 
-_CLOCKS_DIFFER_S = 300.0
+_MAX_CLOCK_SKEW_S = 300.0
 """How far the clock of the machine that ran a campaign may be ahead."""
 
-_MERGE_AGAIN = "merge its shards again"
+_MERGE_HINT = "merge its shards again"
 
 
 class _PlanName(msgspec.Struct):
     name: str
 
 
-class _Head(msgspec.Struct):
-    """What says whose campaign it is, and when it began."""
+class _CampaignHeader(msgspec.Struct):
+    """The fields of `campaign.json` that identify a campaign, its plan and its start time."""
 
     campaign: str
     plan: _PlanName
     began: Moment
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """A campaign in a store. `broken`: its definition is missing or unreadable, and the rest was inferred."""
+class CampaignEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """A campaign in a store. If `is_damaged`, its definition is unreadable, and `plan` and `began` were inferred."""
 
     campaign: CampaignDirectory
     plan: str
     began: float
-    renamed: bool = False
-    broken: bool = False
+    is_renamed: bool = False
+    is_damaged: bool = False
 
 
-def find(store: Path, text: str) -> CampaignDirectory:
+def find_campaign(store: Path, text: str) -> CampaignDirectory:
     """Return the newest campaign of the plan with that name or file, or the campaign with that path or name.
 
     Raises `UsageError`.
     """
-    if (entry := newest(store, text)) is not None:
-        _refuse_link(entry.campaign.path)
+    if (entry := find_newest(store, text)) is not None:
+        _reject_symlink(entry.campaign.path)
         return entry.campaign
     for path in (Path(text), store / text):
-        if os.path.exists(path / CAMPAIGN):
-            _refuse_link(path)
-        if (real := path.resolve()).is_dir() and (entry := _entry(real.parent, real.name)) is not None:
+        if os.path.exists(path / CAMPAIGN_FILE):
+            _reject_symlink(path)
+        if (real := path.resolve()).is_dir() and (entry := _read_entry(real.parent, real.name)) is not None:
             return entry.campaign
-    known = [campaign.name for campaign in campaigns(store)]
-    hint = f"; the latest are {', '.join(known[-5:])}" if known else ""
+    names = [campaign.name for campaign in list_campaigns(store)]
+    hint = f"; the latest are {', '.join(names[-5:])}" if names else ""
     raise UsageError(f"{text}: no such campaign in {store}{hint}")
 
 
-def _refuse_link(path: Path) -> None:
+def _reject_symlink(path: Path) -> None:
     if Path(os.path.normpath(path)).is_symlink():
         raise UsageError(f"{path}: a symbolic link; name the directory that it points to")
 
 
-def find_to_judge(store: Path, text: str, options: Table, now: float) -> tuple[CampaignDirectory, Gate]:
-    """Return the campaign that a gate is to judge, and by which settings: `options` over those of the plan.
+def find_campaign_for_gate(store: Path, text: str, options: Table, now: float) -> tuple[CampaignDirectory, Gate]:
+    """Return the campaign for a gate to evaluate, and the plan's gate settings overridden by `options`.
 
-    A name or a plan stands for the newest campaign alone. Raises `UsageError` if that cannot be judged, or if it tested
-    something else than the plan in the file.
+    A plan's name or file selects only its newest campaign. Raises `UsageError` if that campaign is damaged or
+    unfinished, or if it tested something other than the plan in the file.
     """
-    if (entry := newest(store, text)) is None:
-        campaign = find(store, text)
+    if (entry := find_newest(store, text)) is None:
+        campaign = find_campaign(store, text)
     else:
         campaign = entry.campaign
         _require_usable(entry, now, "judge")
         if not campaign.finished:
-            advice = _MERGE_AGAIN if campaign.definition().parts else "wait for it, continue it with --resume"
-            raise _refusal(entry, f"has not ended: {advice}", "judge")
+            advice = _MERGE_HINT if campaign.definition().parts else "wait for it, continue it with --resume"
+            raise _build_unusable_error(entry, f"has not ended: {advice}", "judge")
     definition = campaign.definition()
     if not Path(text).is_file():
-        return campaign, load(None, laid_over(definition.plan, {"gate": options})).gate
-    plan = load(Path(text), {"gate": options})
-    if changes := changed_settings(definition, plan, _NO_MATTER):
-        hint = "run a campaign with this plan, or name the directory of one to judge it all the same"
-        raise UsageError(f"{campaign.path}: it tested something else than {text}: {changes}; {hint}")
+        return campaign, load_plan(None, apply_overrides(definition.plan, {"gate": options})).gate
+    plan = load_plan(Path(text), {"gate": options})
+    if changes := describe_plan_changes(definition, plan, _IGNORED_SETTINGS):
+        hint = "run a campaign with this plan, or name a campaign's directory to evaluate it anyway"
+        raise UsageError(f"{campaign.path}: it tested something other than {text}: {changes}; {hint}")
     return campaign, plan.gate
 
 
-def find_to_resume(store: Path, plan: str | None, shard: tuple[int, int] | None, now: float) -> CampaignDirectory:
+def find_campaign_to_resume(
+    store: Path, plan: str | None, shard: tuple[int, int] | None, now: float
+) -> CampaignDirectory:
     """Return the newest campaign of that plan and shard; None stands for any.
 
     Raises `UsageError` if there is none, or if a damaged campaign may be the newest.
     """
-    for entry in reversed(entries(store)):
+    for entry in reversed(scan_store(store)):
         if plan in (None, entry.plan):
             _require_usable(entry, now, "resume")
             if shard in (None, entry.campaign.definition().shard):
@@ -125,101 +128,103 @@ def find_to_resume(store: Path, plan: str | None, shard: tuple[int, int] | None,
 def require_resumable(campaign: CampaignDirectory) -> None:
     """Raise `UsageError` for a merged campaign that is incomplete: the runs that it lacks may have failed."""
     if campaign.definition().parts:
-        planned = audit(campaign).planned
+        planned = audit_campaign(campaign).planned
         if planned.missing or not planned.finished:
             problem = "a merged campaign is incomplete, and repeating its runs could hide a failure"
-            raise UsageError(f"{campaign.path}: {problem}; resume any shard that has not ended, and {_MERGE_AGAIN}")
+            raise UsageError(f"{campaign.path}: {problem}; resume any shard that has not ended, and {_MERGE_HINT}")
 
 
-def _require_usable(entry: Entry, now: float, action: str) -> None:
-    """Raise `UsageError` if the newest campaign is damaged, or may only seem to be the newest."""
-    _refuse_link(entry.campaign.path)
-    if entry.broken:
-        raise _refusal(entry, f"has no readable {CAMPAIGN}: copy or run it again", action)
-    if entry.began > now + _CLOCKS_DIFFER_S:
+def _require_usable(entry: CampaignEntry, now: float, action: str) -> None:
+    """Raise `UsageError` if the newest campaign is a symlink, is damaged, or has a start time in the future."""
+    _reject_symlink(entry.campaign.path)
+    if entry.is_damaged:
+        raise _build_unusable_error(entry, f"has no readable {CAMPAIGN_FILE}: copy or run it again", action)
+    if entry.began > now + _MAX_CLOCK_SKEW_S:
         problem = f"began in the future, at {format_time(entry.began)}: set the clock, or remove it"
-        raise _refusal(entry, problem, action)
+        raise _build_unusable_error(entry, problem, action)
 
 
-def _refusal(entry: Entry, problem: str, action: str) -> UsageError:
+def _build_unusable_error(entry: CampaignEntry, problem: str, action: str) -> UsageError:
     return UsageError(f"{entry.campaign.path}: the newest campaign of {entry.plan} {problem}, or name one to {action}")
 
 
-def newest(store: Path, text: str) -> Entry | None:
+def find_newest(store: Path, text: str) -> CampaignEntry | None:
     """Return the newest campaign of the plan with that name or file; None if `text` is no plan with campaigns."""
-    plan = load(Path(text), {}).name if Path(text).is_file() else text
-    found = [entry for entry in entries(store) if entry.plan == plan]
-    return found[-1] if found else None
+    plan = load_plan(Path(text), {}).name if Path(text).is_file() else text
+    matches = [entry for entry in scan_store(store) if entry.plan == plan]
+    return matches[-1] if matches else None
 
 
-def campaigns(store: Path, plan: str | None = None) -> Sequence[CampaignDirectory]:
+def list_campaigns(store: Path, plan: str | None = None) -> Sequence[CampaignDirectory]:
     """Return the campaigns in a store, of one plan or of all, the oldest first."""
-    return [entry.campaign for entry in entries(store) if plan in (None, entry.plan)]
+    return [entry.campaign for entry in scan_store(store) if plan in (None, entry.plan)]
 
 
-def entries(store: Path) -> list[Entry]:
-    """Return what is known of each campaign in a store, the oldest first. Of copies, the original comes last."""
+def scan_store(store: Path) -> list[CampaignEntry]:
+    """Return an entry for each campaign in a store, oldest first. An original sorts after its copies."""
     if not store.is_dir():
         return []
     store = store.resolve()
-    with os.scandir(store) as inside:
-        names = [one.name for one in inside if one.is_dir(follow_symlinks=False) or _is_moved(one)]
-    found = [entry for name in names if (entry := _entry(store, name)) is not None]
-    return sorted(found, key=lambda entry: (entry.began, not entry.renamed, entry.campaign.name))
+    with os.scandir(store) as listing:
+        names = [child.name for child in listing if child.is_dir(follow_symlinks=False) or _is_campaign_symlink(child)]
+    campaign_entries = [entry for name in names if (entry := _read_entry(store, name)) is not None]
+    return sorted(campaign_entries, key=lambda entry: (entry.began, not entry.is_renamed, entry.campaign.name))
 
 
-def _is_moved(entry: os.DirEntry[str]) -> bool:
-    """Return whether it is a link with the name of a campaign. It is not followed, but it may be the newest."""
-    return entry.is_symlink() and re.fullmatch(_STAMPED, entry.name) is not None
+def _is_campaign_symlink(entry: os.DirEntry[str]) -> bool:
+    """Return whether the entry is a symlink named like a campaign. It is never followed, but may be the newest."""
+    return entry.is_symlink() and re.fullmatch(_CAMPAIGN_NAME_PATTERN, entry.name) is not None
 
 
-def _entry(store: Path, name: str) -> Entry | None:
-    """Return what is known of the campaign in a directory; None if it is none."""
+def _read_entry(store: Path, name: str) -> CampaignEntry | None:
+    """Return the entry for a directory of the store, or None if the directory is not a campaign."""
     if name.startswith(".") or is_link_name(name):
         return None
     campaign = CampaignDirectory(store, store / name)
     if campaign.path.is_symlink():
-        return _inferred(campaign, [])
+        return _infer_entry(campaign, [])
     try:
-        head = untrusted_files.load(campaign.path / CAMPAIGN, _Head)
+        header = untrusted_files.load(campaign.path / CAMPAIGN_FILE, _CampaignHeader)
     except BadRecord:
-        return None if is_pruned(campaign.path) else _inferred(campaign, _run_directories(campaign.path))
-    return Entry(campaign=campaign, plan=head.plan.name, began=head.began, renamed=head.campaign != name)
+        return None if is_pruned(campaign.path) else _infer_entry(campaign, _list_run_directories(campaign.path))
+    return CampaignEntry(
+        campaign=campaign, plan=header.plan.name, began=header.began, is_renamed=header.campaign != name
+    )
 
 
 def is_pruned(path: Path) -> bool:
-    """Return whether the directory is what pruning left of a campaign."""
-    return os.path.lexists(path / PRUNED) and not os.path.lexists(path / CAMPAIGN)
+    """Return whether the directory is the remainder of a pruned campaign."""
+    return os.path.lexists(path / PRUNED_MARKER) and not os.path.lexists(path / CAMPAIGN_FILE)
 
 
-def _run_directories(campaign: Path) -> list[Path]:
+def _list_run_directories(campaign: Path) -> list[Path]:
     try:
-        return [campaign / name for name in os.listdir(campaign) if re.fullmatch(JOB, name)]
+        return [campaign / name for name in os.listdir(campaign) if re.fullmatch(RUN_DIRECTORY_PATTERN, name)]
     except OSError:
         return []
 
 
-def _inferred(campaign: CampaignDirectory, runs: Sequence[Path]) -> Entry | None:
-    """Return what the runs of a campaign without a definition say, or else the name of its directory."""
+def _infer_entry(campaign: CampaignDirectory, runs: Sequence[Path]) -> CampaignEntry | None:
+    """Infer the entry of a campaign without a readable definition from its runs, or else from its directory name."""
     name, began = campaign.name, None
     for run in runs:
         with suppress(BadRecord):
             assignment = load_assignment(run)
             name, began = assignment.campaign, assignment.began
             break
-    stamped = re.fullmatch(_STAMPED, name)
-    if stamped is None and not os.path.lexists(campaign.path / CAMPAIGN):
+    match = re.fullmatch(_CAMPAIGN_NAME_PATTERN, name)
+    if match is None and not os.path.lexists(campaign.path / CAMPAIGN_FILE):
         return None
-    plan = stamped["plan"] if stamped else name.rpartition("-")[0]
-    if stamped:  # not the time of a run: those of a merged campaign are older than the campaign itself
-        began = _seconds(stamped["time"])
+    plan = match["plan"] if match else name.rpartition("-")[0]
+    if match:  # preferred to a run's start time, since the runs of a merged campaign are older than the campaign
+        began = _parse_stamp(match["time"])
     elif began is None:
         began = campaign.path.stat().st_mtime
-    return Entry(campaign=campaign, plan=plan, began=began, broken=True)
+    return CampaignEntry(campaign=campaign, plan=plan, began=began, is_damaged=True)
 
 
-def _seconds(stamp: str) -> float:
-    """Return the time in a directory's name in seconds since the epoch; 0 if it is none."""
+def _parse_stamp(stamp: str) -> float:
+    """Parse the timestamp in a directory name into seconds since the epoch. Return 0 if it is malformed."""
     try:
         return datetime.strptime(stamp, "%Y%m%dT%H%M%S.%fZ").replace(tzinfo=UTC).timestamp()
     except ValueError:

@@ -1,15 +1,16 @@
-"""The process that starts runs: it has imported what they need, which takes as long as a short run, and forks for each.
+"""A fork server that starts runs. Importing splitbrain takes as long as a short run, so it imports once and then forks.
 
-    campaign ── socket ── starter ── fork ── run
+    campaign ── socket ── fork server ── fork ── run
 
-The socket is the starter's standard input: anything may print to standard output while Python starts. A line asks for a
-run, and the answer is its process id. A second line says that its whole process group has ended, and the answer is its
-exit code. The run is not reaped before, so nothing else can get its id.
+The socket is the server's standard input, because any module may print to standard output while Python starts. The
+campaign sends one line to request a run, and the server replies with the process id. The campaign sends a second line
+once the run's whole process group has ended, and the server replies with the exit code. The run is not reaped before
+then, so its process id cannot be reused.
 
-However the campaign's process ends, the kernel closes the socket, and the starter exits. However the starter ends, the
-kernel sends SIGTERM to its run (prctl(2), PR_SET_PDEATHSIG), which tears down what it has started.
+However the campaign's process ends, the kernel closes the socket and the server exits. However the server ends, the
+kernel sends SIGTERM to its run (prctl(2), PR_SET_PDEATHSIG), which then tears down its nodes.
 
-Not responsible for limits on time (`pool`), nor for the other end of the socket (`processes`).
+`processes` implements the other end of the socket, and `pool` enforces time limits.
 """
 
 from __future__ import annotations
@@ -26,61 +27,64 @@ from collections.abc import Sequence
 from contextlib import suppress
 from importlib import import_module
 
-NEEDED = (
+PRELOADED_MODULES = (
     "splitbrain.harness.cli",
     "splitbrain.harness.commands.run",
     "splitbrain.harness.workloads.register",
     "splitbrain.checkers.api",
+    "splitbrain.checkers.linearizability.register.versions",
+    "splitbrain.checkers.linearizability.wing_gong",
 )
-"""Modules that import all that simulated runs need. Importing them starts no thread, which a fork would lack."""
+"""Together these import everything that a simulated run needs. They start no threads, which would not survive a fork.
+"""
 _PR_SET_PDEATHSIG = 1
 
 
 def main() -> None:
-    """Start runs until the campaign's process has ended. In each fork, call the command line like a new process."""
-    for name in NEEDED:
+    """Serve requests until the campaign's process ends. Each child runs the command line as a new process would."""
+    for name in PRELOADED_MODULES:
         import_module(name)
-    gc.freeze()  # or looking for garbage in a run would write to all objects, and so copy their memory
-    if forked_for_run():
+    gc.freeze()  # otherwise garbage collection in a child would write to every object and defeat copy-on-write
+    if serve_fork_requests():
         runpy.run_module("splitbrain", run_name="__main__")
 
 
-def forked_for_run() -> bool:
-    """Return True in each fork, which is prepared to be a run, and False once no more runs are wanted."""
-    starter = os.getpid()
+def serve_fork_requests() -> bool:
+    """Fork a child for each request. Returns True in each child, and False in the server once the socket is closed."""
+    server_pid = os.getpid()
     while request := sys.stdin.buffer.readline():
         pid = os.fork()
         if pid == 0:
-            _prepare(starter, **json.loads(request))
+            _set_up_child(server_pid, **json.loads(request))
             return True
-        with suppress(PermissionError):  # the run has done so itself, and executes another program by now
-            os.setpgid(pid, pid)  # the group exists from now on
-        _answer(pid)
+        with suppress(PermissionError):  # the child has already called setpgid and exec
+            os.setpgid(pid, pid)  # ensures that the group exists before the reply is sent
+        _send_reply(pid)
         if not sys.stdin.buffer.readline():
             break
-        _answer(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        _send_reply(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
     return False
 
 
-def end_with(parent: int) -> None:
-    """Let SIGTERM end this process when its parent ends, or now if it has."""
+def terminate_with_parent(parent: int) -> None:
+    """Arrange for this process to receive SIGTERM when its parent exits, or at once if the parent already has."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != parent:
         signal.raise_signal(signal.SIGTERM)
 
 
-def _answer(number: int) -> None:
+def _send_reply(number: int) -> None:
     os.write(sys.stdin.fileno(), b"%d\n" % number)
 
 
-def _prepare(starter: int, words: Sequence[str], memory_bytes: int, output: str) -> None:
-    """Give this process a group, streams and limits of its own, and the arguments of its command line."""
+def _set_up_child(server_pid: int, words: Sequence[str], memory_bytes: int, output: str) -> None:
+    """Set the process group, standard streams, memory limit and command-line arguments of a forked child."""
     os.setpgid(0, 0)
-    with open(os.devnull, "r+b") as nothing, open(output, "ab") as errors:
-        for descriptor, file in enumerate((nothing, nothing, errors)):
+    with open(os.devnull, "r+b") as devnull, open(output, "ab") as errors:
+        for descriptor, file in enumerate((devnull, devnull, errors)):
             os.dup2(file.fileno(), descriptor)
-    end_with(starter)
-    # The soft limit alone, which the agents of nodes lift again. The hard one, as of `ulimit -v`, may be lower.
+    terminate_with_parent(server_pid)
+    # Set only the soft limit, which node agents raise again. The hard limit (`ulimit -v`) may be lower than requested.
     hard = resource.getrlimit(resource.RLIMIT_AS)[1]
     soft = memory_bytes if hard == resource.RLIM_INFINITY else min(memory_bytes, hard)
     resource.setrlimit(resource.RLIMIT_AS, (soft, hard))

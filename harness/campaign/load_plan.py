@@ -1,4 +1,4 @@
-"""Plans as people write them: in a TOML file, as options, or both; options win."""
+"""Load a plan from a TOML file, from command-line options, or from both. Options override the file."""
 
 from __future__ import annotations
 
@@ -16,37 +16,40 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.untrusted_files import BadRecord
 
-MOST_BYTES = 1 << 20
+MAX_PLAN_BYTES = 1 << 20
 """The largest plan file."""
 
-_MOST_MISTAKES = 20
+_MAX_REPORTED_ERRORS = 20
 
 Table = Mapping[str, Any]
 """A table of a plan: settings and tables by name."""
 
 
-def load(path: Path | None, options: Table) -> Plan:
-    """Return the plan in a file, with the options laid over it. Raises `UsageError` with everything that is wrong."""
-    table = laid_over(_read(path) if path is not None else {}, options)
+def load_plan(path: Path | None, options: Table) -> Plan:
+    """Load the plan in a file, if any, and apply `options`. Raises `UsageError` with all validation errors."""
+    table = apply_overrides(_read_toml(path) if path is not None else {}, options)
     if path is not None:
         table = {"name": re.sub(r"[^a-z0-9_.-]", "-", path.stem.lower()).lstrip("-_.") or "campaign", **table}
     source = str(path) if path is not None else "the plan"
     try:
         return Plan.model_validate(table)
     except ValidationError as error:
-        mistakes = [_mistake(one["loc"], one["type"], one["msg"], one["input"]) for one in error.errors()]
-        distinct = list(dict.fromkeys(mistakes))
-        more = [f"and {len(distinct) - _MOST_MISTAKES} more"] if len(distinct) > _MOST_MISTAKES else []
-        raise UsageError(f"{source}: {'; '.join([*distinct[:_MOST_MISTAKES], *more])}") from None
+        messages = [
+            _format_validation_error(detail["loc"], detail["type"], detail["msg"], detail["input"])
+            for detail in error.errors()
+        ]
+        distinct = list(dict.fromkeys(messages))
+        more = [f"and {len(distinct) - _MAX_REPORTED_ERRORS} more"] if len(distinct) > _MAX_REPORTED_ERRORS else []
+        raise UsageError(f"{source}: {'; '.join([*distinct[:_MAX_REPORTED_ERRORS], *more])}") from None
 
 
-def laid_over(table: Table, options: Table) -> dict[str, Any]:
-    """Return the table with the options laid over it. `seeds` is replaced whole: its settings exclude each other."""
+def apply_overrides(table: Table, options: Table) -> dict[str, Any]:
+    """Merge `options` into `table` recursively. `seeds` is replaced, since its settings exclude each other."""
     merged = dict(table)
     for name, value in options.items():
-        below = merged.get(name)
-        nested = isinstance(value, Mapping) and isinstance(below, Mapping) and name != "seeds"
-        merged[name] = laid_over(below or {}, value) if nested else value
+        existing = merged.get(name)
+        nested = isinstance(value, Mapping) and isinstance(existing, Mapping) and name != "seeds"
+        merged[name] = apply_overrides(existing or {}, value) if nested else value
     return merged
 
 
@@ -57,29 +60,29 @@ def parse_seeds(text: str) -> dict[str, Any]:
     return {"range": text} if ".." in text else {"count": text}
 
 
-def _read(path: Path) -> Table:
+def _read_toml(path: Path) -> Table:
     try:
-        return tomllib.loads(untrusted_files.read(path, most=MOST_BYTES, follow=True).decode())
+        return tomllib.loads(untrusted_files.read(path, most=MAX_PLAN_BYTES, follow=True).decode())
     except BadRecord as error:
         raise UsageError(f"{error}; give the path of a plan in TOML") from error
-    except (ValueError, RecursionError) as error:  # of which bad TOML and bad UTF-8 are
+    except (ValueError, RecursionError) as error:  # ValueError includes malformed TOML and UTF-8
         raise UsageError(f"{path}: not TOML: {short(str(error))}") from error
 
 
-def _mistake(location: Sequence[int | str], kind: str, message: str, given: object) -> str:
-    """Return one mistake: where it is, what is wrong, and what would be right."""
+def _format_validation_error(location: Sequence[int | str], kind: str, message: str, value: object) -> str:
+    """Format one pydantic error: its location, the problem, and what is expected."""
     where = short("".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in location).lstrip("."))
     if kind == "extra_forbidden":
-        return f"{where}: unknown setting; choose from {', '.join(_settings(location[:-1]))}"
+        return f"{where}: unknown setting; choose from {', '.join(_list_setting_names(location[:-1]))}"
     if kind == "missing":
         return f"{where}: missing; for example {where}.count = 20"
     text = message.removeprefix("Value error, ").replace("Input should be", "must be")
-    shown = "" if kind == "value_error" or isinstance(given, Mapping) else f", not {short(repr(given))}"
-    return f"{where}: {text}{shown}" if where else f"{text}{shown}"
+    actual = "" if kind == "value_error" or isinstance(value, Mapping) else f", not {short(repr(value))}"
+    return f"{where}: {text}{actual}" if where else f"{text}{actual}"
 
 
-def _settings(parts: Sequence[int | str]) -> list[str]:
-    """Return the names that the table at that path may have."""
+def _list_setting_names(parts: Sequence[int | str]) -> list[str]:
+    """Return the names of the settings that are allowed in the plan's table at the path `parts`."""
     model: type[BaseModel] = Plan
     for part in parts:
         annotation = model.model_fields[str(part)].annotation

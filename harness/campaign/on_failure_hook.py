@@ -14,8 +14,8 @@ from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import ARTEFACT, RESULTS
 
-_LIMIT_S = 60.0
-_MOST_LINES = 5
+_TIMEOUT_S = 60.0
+_MAX_OUTPUT_LINES = 5
 _ARTEFACTS = (ARTEFACT, RESULTS, "job.json")
 """The files that reproduce a failure, best first."""
 
@@ -26,31 +26,31 @@ class FailureHook:
     def __init__(self, store: Path, command: str | None) -> None:
         self._store = store
         self._command = command
-        self._known: set[Signature | None] = set()
+        self._seen_signatures: set[Signature | None] = set()
 
     def remember(self, row: Row) -> None:
-        """Treat the failure of an earlier run as known."""
+        """Mark the failures of a run as seen, so that they do not trigger the command."""
         if row.verdict is Outcome.INVALID:
-            self._known.update(row.failures)
+            self._seen_signatures.update(row.failures)
 
     def run_ended(self, row: Row, say: Callable[[str], None]) -> None:
         """Call the command if the run failed in a new way. Its errors are passed to `say`, never raised."""
-        new = [signature for signature in row.failures if signature not in self._known]
+        new = [signature for signature in row.failures if signature not in self._seen_signatures]
         if self._command is None or not new:
             return
         self.remember(row)
         with tempfile.TemporaryFile("w+", errors="replace") as output:
-            code = _call(self._command, variables(self._store, row, new[0]), output)
+            code = _run_command(self._command, build_environment(self._store, row, new[0]), output)
             output.seek(0)
-            for line in output.read().splitlines()[-_MOST_LINES:]:
+            for line in output.read().splitlines()[-_MAX_OUTPUT_LINES:]:
                 say(f"--on-failure: {line}")
         if code is None:
-            say(f"--on-failure: stopped after {_LIMIT_S:g} s")
+            say(f"--on-failure: stopped after {_TIMEOUT_S:g} s")
         elif code != 0:
             say(f"--on-failure: exit code {code}")
 
 
-def variables(store: Path, row: Row, signature: Signature | None = None) -> dict[str, str]:
+def build_environment(store: Path, row: Row, signature: Signature | None = None) -> dict[str, str]:
     """Return the environment variables that describe the failure with that signature, by default the first."""
     run = store / row.run
     artefact = next((run / name for name in _ARTEFACTS if (run / name).exists()), run)
@@ -68,8 +68,8 @@ def variables(store: Path, row: Row, signature: Signature | None = None) -> dict
     }
 
 
-def _call(command: str, environment: Mapping[str, str], output: IO[str]) -> int | None:
-    """Return the command's exit code, or None if it took too long and was killed with all of its children."""
+def _run_command(command: str, environment: Mapping[str, str], output: IO[str]) -> int | None:
+    """Run a shell command, and return its exit code. On timeout, kill its process group and return None."""
     process = subprocess.Popen(
         ["sh", "-c", command],
         env={**os.environ, **{name: value.replace("\0", "") for name, value in environment.items()}},
@@ -79,7 +79,7 @@ def _call(command: str, environment: Mapping[str, str], output: IO[str]) -> int 
         process_group=0,
     )
     try:
-        return process.wait(_LIMIT_S)
+        return process.wait(_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         return None
     finally:

@@ -1,6 +1,7 @@
-"""The plan of a campaign: what to run, how much of it, what to keep, and what must hold.
+"""The plan of a campaign: what to run, how much of it, which files to keep, and the requirements of its gate.
 
-Validated by pydantic, which reports all mistakes at once; `splitbrain campaign --schema` prints its JSON schema.
+The plan is validated by pydantic, which reports all errors at once. `splitbrain campaign --schema` prints its JSON
+schema.
 """
 
 from __future__ import annotations
@@ -35,47 +36,47 @@ from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""
 
-MOST_RUNS = 1_000_000
+MAX_RUNS = 1_000_000
 """Per campaign. Jobs and rows are kept in memory: a million jobs take 180 MB, as many rows 2 GB (measured)."""
 
 
-MOST_PLANNED = 10_000_000_000_000
+MAX_PLANNED_OPERATIONS = 10_000_000_000_000
 """Operations per campaign: ten million per run, for a million runs."""
 
 
-class _Checked:
-    """Validates one value of an axis by the table of options, and describes it in the JSON schema."""
+class _OptionValidator:
+    """A pydantic annotation that validates an axis value against `OPTIONS` and adds its bounds to the JSON schema."""
 
     def __init__(self, option: Option) -> None:
         self._option = option
 
     def __get_pydantic_core_schema__(self, source: object, handler: GetCoreSchemaHandler) -> CoreSchema:
-        return no_info_after_validator_function(self._checked, handler(source))
+        return no_info_after_validator_function(self._validate, handler(source))
 
     def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
-        return {**handler(core), **self._bounds()}
+        return {**handler(core), **self._schema_constraints()}
 
-    def _bounds(self) -> dict[str, Any]:
+    def _schema_constraints(self) -> dict[str, Any]:
         if self._option.choices:
             return {"enum": list(self._option.choices)}
         if self._option.kind is str:
             return {}
-        least = {"exclusiveMinimum": 0} if self._option.least is None else {"minimum": self._option.least}
+        minimum = {"exclusiveMinimum": 0} if self._option.least is None else {"minimum": self._option.least}
         word = {} if self._option.word is None else {"pattern": f"^{self._option.word}$"}
-        return {**least, "maximum": self._option.most, **word}
+        return {**minimum, "maximum": self._option.most, **word}
 
-    def _checked(self, value: object) -> object:
+    def _validate(self, value: object) -> object:
         if (problem := self._option.problem(value)) is not None:
             raise ValueError(problem)
         return value
 
 
-def _threshold(value: str) -> str:
+def _validate_threshold(value: str) -> str:
     parse_threshold(value)
     return value
 
 
-def _kept(value: object) -> object:
+def _parse_keep(value: object) -> object:
     if isinstance(value, str) and re.fullmatch(r"[0-9]{1,18}", value):
         return int(value)
     if value in ("all", "failures") or (isinstance(value, int) and 0 <= value <= MAX_SEED):
@@ -83,19 +84,19 @@ def _kept(value: object) -> object:
     raise ValueError(f"must be all, failures, or the number of runs to keep in full, not {short(repr(value))}")
 
 
-def _listed(value: object) -> object:
+def _wrap_in_list(value: object) -> object:
     return value if isinstance(value, list) else [value]
 
 
 class _OneOrMany:
-    """Says in the JSON schema of a list that a single value may stand alone, and that values are unique."""
+    """A pydantic annotation whose JSON schema allows either a single value or a list of unique values."""
 
     def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
         array = handler(core)
         return {"anyOf": [array["items"], {**array, "uniqueItems": True}]}
 
 
-def _no_duplicates(values: list[object]) -> list[object]:
+def _reject_duplicates(values: list[object]) -> list[object]:
     repeated = [value for value in dict.fromkeys(values) if values.count(value) > 1]
     if repeated:
         raise ValueError(f"{short(', '.join(map(str, repeated)))} duplicate value")
@@ -104,64 +105,73 @@ def _no_duplicates(values: list[object]) -> list[object]:
 
 Positive = Annotated[float, Field(gt=0, lt=math.inf)]
 Duration = Annotated[float, Field(gt=0, le=MOST_SECONDS)]
-Number = Annotated[int, Field(gt=0, le=MAX_SEED)]
-Least = Annotated[int, Field(ge=0, le=MAX_SEED)]
-Share = Annotated[float, Field(ge=0, le=1)]
+PositiveCount = Annotated[int, Field(gt=0, le=MAX_SEED)]
+NonNegativeInt = Annotated[int, Field(ge=0, le=MAX_SEED)]
+Fraction = Annotated[float, Field(ge=0, le=1)]
 Text = Annotated[
     str,
     BeforeValidator(lambda value: str(value) if isinstance(value, int) else value, json_schema_input_type=str | int),
 ]
-_AXIS = (BeforeValidator(_listed), AfterValidator(_no_duplicates), Field(min_length=1), _OneOrMany())
+_AXIS_ANNOTATIONS = (
+    BeforeValidator(_wrap_in_list),
+    AfterValidator(_reject_duplicates),
+    Field(min_length=1),
+    _OneOrMany(),
+)
 
 
-class _Strict(BaseModel):
+class _StrictModel(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     @field_validator("*", mode="before")
     @classmethod
-    def _no_truth_values(cls, value: object) -> object:
+    def _reject_booleans(cls, value: object) -> object:
         """Refuse true and false, which pydantic would accept as numbers."""
-        found = next((item for item in (value if isinstance(value, list) else [value]) if isinstance(item, bool)), None)
-        if found is not None:
-            raise ValueError(f"{str(found).lower()} is a boolean; give a number or a string")
+        boolean = next(
+            (item for item in (value if isinstance(value, list) else [value]) if isinstance(item, bool)), None
+        )
+        if boolean is not None:
+            raise ValueError(f"{str(boolean).lower()} is a boolean; give a number or a string")
         return value
 
 
-def _value(option: Option) -> object:
+def _build_value_type(option: Option) -> object:
     """Return the type of one value of an option."""
     if option.word is not None:
-        return Annotated[float | str, BeforeValidator(number_or_word), _Checked(option)]
-    return Annotated[Text if option.kind is str else option.kind, _Checked(option)]
+        return Annotated[float | str, BeforeValidator(number_or_word), _OptionValidator(option)]
+    return Annotated[Text if option.kind is str else option.kind, _OptionValidator(option)]
 
 
-def _axis(option: Option) -> tuple[object, list[object]]:
+def _build_axis_field(option: Option) -> tuple[object, list[object]]:
     """Return the type and the default of an axis: a list of values, or a single one."""
     if option.default is None:
         option = replace(option, choices=(NONE, *option.choices) if option.choices else (), default=NONE)
-    return Annotated[list[_value(option)], *_AXIS], [option.default]  # type: ignore[misc]
+    return Annotated[list[_build_value_type(option)], *_AXIS_ANNOTATIONS], [option.default]  # type: ignore[misc]
 
 
-_ROWS: dict[str, Any] = {
-    **{name: _axis(option) for name, option in OPTIONS.items() if option.axis},
-    "env": _axis(replace(OPTIONS["env"], default="sim")),
+_AXIS_FIELDS: dict[str, Any] = {
+    **{name: _build_axis_field(option) for name, option in OPTIONS.items() if option.axis},
+    "env": _build_axis_field(replace(OPTIONS["env"], default="sim")),
 }
-_Axes: Any = create_model("_Axes", __base__=_Strict, **_ROWS)
+_Axes: Any = create_model("_Axes", __base__=_StrictModel, **_AXIS_FIELDS)
 
 
-class Axes(_Axes):  # type: ignore[misc]  # its fields are rows of the table of options
+class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIONS`
     """The axes in the table of options. Every combination of their values is a cell."""
 
 
-_SEEDS = {"count": "integer", "range": "string", "fresh": "integer"}
-"""The settings of `seeds`, of which exactly one is given, and its JSON type."""
+_SEED_SETTINGS = {"count": "integer", "range": "string", "fresh": "integer"}
+"""The JSON type of each setting of `seeds`. Exactly one of the settings must be given."""
 
 
-class Seeds(_Strict):
+class Seeds(_StrictModel):
     """The seeds of every cell: exactly one of these."""
 
     model_config = ConfigDict(
         json_schema_extra={
-            "oneOf": [{"required": [name], "properties": {name: {"type": kind}}} for name, kind in _SEEDS.items()]
+            "oneOf": [
+                {"required": [name], "properties": {name: {"type": kind}}} for name, kind in _SEED_SETTINGS.items()
+            ]
         }
     )
 
@@ -173,10 +183,10 @@ class Seeds(_Strict):
     """The number of seeds to draw and record when the campaign starts; earlier failures are run again first."""
 
     @model_validator(mode="after")
-    def _exactly_one(self) -> Seeds:
-        given = [name for name in _SEEDS if getattr(self, name) is not None]
-        if len(given) != 1:
-            raise ValueError(f"give exactly one of {', '.join(_SEEDS)}, not {' and '.join(given) or 'none'}")
+    def _require_exactly_one(self) -> Seeds:
+        present = [name for name in _SEED_SETTINGS if getattr(self, name) is not None]
+        if len(present) != 1:
+            raise ValueError(f"give exactly one of {', '.join(_SEED_SETTINGS)}, not {' and '.join(present) or 'none'}")
         if self.range is not None:
             self.bounds()
         return self
@@ -197,29 +207,29 @@ class Seeds(_Strict):
         return last - first + 1
 
 
-class Budget(_Strict):
+class Budget(_StrictModel):
     """When to start no more runs. Current runs are finished."""
 
     wall_s: Duration | None = None
-    runs: Number | None = None
+    runs: PositiveCount | None = None
 
 
-class Limits(_Strict):
+class Limits(_StrictModel):
     """The limits of each run. `wall_s` defaults to the time limit of the test plus five minutes."""
 
     wall_s: Duration | None = None
     memory_mb: Annotated[int, Field(ge=256, le=1 << 30)] = 8192
 
 
-class Keep(_Strict):
+class Keep(_StrictModel):
     """What to keep of valid runs: `all`, `failures` (only their results), or the number of runs to keep in full."""
 
-    valid: Annotated[Literal["all", "failures"] | Least, BeforeValidator(_kept)] = "failures"
+    valid: Annotated[Literal["all", "failures"] | NonNegativeInt, BeforeValidator(_parse_keep)] = "failures"
     disk_mb: Positive | None = None
     """Megabytes; beyond them, the oldest valid runs are pruned."""
 
 
-class StoreBudget(_Strict):
+class StoreBudget(_StrictModel):
     """The limits of the whole store: the age of campaigns and runs in days, and megabytes for all of them."""
 
     days: Positive | None = None
@@ -230,36 +240,36 @@ class StoreBudget(_Strict):
         return self.days is not None or self.disk_mb is not None
 
 
-class Shrink(_Strict):
+class Shrink(_StrictModel):
     """CPU seconds for shrinking new failures, all together; 0 switches it off."""
 
     budget_s: Annotated[float, Field(ge=0, le=MOST_SECONDS)] = 60.0
 
 
-class Coverage(_Strict):
+class Coverage(_StrictModel):
     """What runs must have exercised to pass the gate."""
 
-    faults: Least = 1
+    faults: NonNegativeInt = 1
     """How often each kind of fault in a cell must have been proven to take place there."""
-    operations: Least = 1
-    leader_changes: Least = 0
-    minority_leader_cuts: Least = 0
-    majority_leader_cuts: Least = 0
+    operations: NonNegativeInt = 1
+    leader_changes: NonNegativeInt = 0
+    minority_leader_cuts: NonNegativeInt = 0
+    majority_leader_cuts: NonNegativeInt = 0
 
 
-class Gate(_Strict):
+class Gate(_StrictModel):
     """What must hold for the runs. Rates are fractions: 0.01 is one in a hundred."""
 
     max_rate: Annotated[float, Field(gt=0, lt=1)] | None = None
     """The failure rate that the evidence must rule out."""
     confidence: Annotated[float, Field(gt=0, lt=1)] = 0.95
-    max_unknown: Share = 0.05
-    max_inconclusive: Share = 0.1
+    max_unknown: Fraction = 0.05
+    max_inconclusive: Fraction = 0.1
     coverage: Coverage = Coverage()
-    thresholds: list[Annotated[str, AfterValidator(_threshold)]] = []
+    thresholds: list[Annotated[str, AfterValidator(_validate_threshold)]] = []
 
 
-class Plan(_Strict):
+class Plan(_StrictModel):
     """The plan of a campaign."""
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_.-]{0,62}$")] = "campaign"
@@ -275,54 +285,57 @@ class Plan(_Strict):
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1
     keep: Keep = Keep()
     store: StoreBudget = Field(default=StoreBudget(), exclude=True)
-    """Never recorded with a campaign: that may be copied to another store, of which it must delete nothing."""
+    """Never recorded with a campaign, which may be copied to another store and must not cause deletions there."""
     shrink: Shrink = Shrink()
     gate: Gate = Gate()
 
     @model_validator(mode="after")
-    def _hosts_if_needed(self) -> Plan:
-        if self.has_machines != (self.hosts is not None):
-            needless = f"only {either(EXISTING)} has machines; omit it"
-            wrong = needless if self.hosts else f"missing; for example hosts = {EXAMPLE!r}"
-            raise ValueError(f"hosts: {wrong}, or choose other environments")
+    def _validate_hosts(self) -> Plan:
+        if self.uses_existing_hosts != (self.hosts is not None):
+            unused = f"only {either(EXISTING)} has machines; omit it"
+            problem = unused if self.hosts else f"missing; for example hosts = {EXAMPLE!r}"
+            raise ValueError(f"hosts: {problem}, or choose other environments")
         return self
 
     @model_validator(mode="after")
-    def _not_too_many(self) -> Plan:
+    def _validate_run_count(self) -> Plan:
         cells = math.prod(len(values) for _, values in self.axes)
-        if cells * self.seeds.number > MOST_RUNS:
-            many = f"{cells} cells with {self.seeds.number} seeds are more than {MOST_RUNS} runs"
-            fewer = f"give at most {max(MOST_RUNS // cells, 1)} seeds, or use several campaigns"
-            raise ValueError(f"seeds: {many}; {fewer}")
+        if cells * self.seeds.number > MAX_RUNS:
+            problem = f"{cells} cells with {self.seeds.number} seeds are more than {MAX_RUNS} runs"
+            hint = f"give at most {max(MAX_RUNS // cells, 1)} seeds, or use several campaigns"
+            raise ValueError(f"seeds: {problem}; {hint}")
         return self
 
     @model_validator(mode="after")
-    def _not_too_much(self) -> Plan:
+    def _validate_operation_count(self) -> Plan:
         rates = [max(MIXED_RATES) if isinstance(rate, str) else rate for rate in self.axes.rate]
-        fastest = max(rates) * self.time_limit_s
-        if fastest > MAX_OPERATIONS:
-            each = f"{max(rates):g} operations per second for {self.time_limit_s:g} s"
-            raise ValueError(f"axes.rate: {each} are {fastest:.3g}, and a run can have at most {MAX_OPERATIONS:g}")
-        others = math.prod(len(values) for name, values in self.axes if name != "rate")
-        total = others * self.seeds.number * sum(rates) * self.time_limit_s
-        if total > MOST_PLANNED:
+        max_operations = max(rates) * self.time_limit_s
+        if max_operations > MAX_OPERATIONS:
+            load = f"{max(rates):g} operations per second for {self.time_limit_s:g} s"
             raise ValueError(
-                f"seeds: the plan has {total:.3g} operations, and a campaign can have at most {MOST_PLANNED:g}; "
+                f"axes.rate: {load} are {max_operations:.3g}, and a run can have at most {MAX_OPERATIONS:g}"
+            )
+        other_combinations = math.prod(len(values) for name, values in self.axes if name != "rate")
+        total = other_combinations * self.seeds.number * sum(rates) * self.time_limit_s
+        if total > MAX_PLANNED_OPERATIONS:
+            raise ValueError(
+                f"seeds: the plan has {total:.3g} operations, "
+                f"and a campaign can have at most {MAX_PLANNED_OPERATIONS:g}; "
                 "give fewer seeds, cells or seconds, or a lower rate"
             )
         return self
 
     @property
-    def has_machines(self) -> bool:
-        """Whether some runs use machines that exist already."""
+    def uses_existing_hosts(self) -> bool:
+        """Whether any runs use existing hosts (`ssh` or `attach`)."""
         return any(env in EXISTING for env in self.axes.env)
 
     @property
-    def at_a_time(self) -> int:
-        """The number of simultaneous runs. With machines it is 1, whatever `jobs` says, since these are not shared."""
-        return 1 if self.has_machines else self.jobs
+    def parallelism(self) -> int:
+        """The number of parallel runs: `jobs`, or 1 with existing hosts, which runs cannot share."""
+        return 1 if self.uses_existing_hosts else self.jobs
 
     @property
     def run_wall_s(self) -> float:
-        """The most seconds that a run may take."""
+        """The wall-clock limit of each run, in seconds."""
         return self.limits.wall_s or self.time_limit_s + 300.0

@@ -1,4 +1,4 @@
-"""The processes of runs, so that all of them can be stopped. They are forks of starters (see `starter`)."""
+"""Start, track and stop the processes of runs. Each is forked by a fork server (see `forkserver`)."""
 
 from __future__ import annotations
 
@@ -17,54 +17,54 @@ from typing import BinaryIO
 
 from splitbrain.harness.agent.process import state_of
 
-STARTER = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.forkserver")
+FORK_SERVER_COMMAND = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.forkserver")
 _POLL_S = 0.01
 
 
-class Starter:
-    """A process that starts runs, one at a time. It says in `errors` why it cannot start."""
+class ForkServer:
+    """A handle to a fork server, which serves one run at a time. Its standard error goes to `errors`."""
 
     def __init__(self, errors: BinaryIO) -> None:
-        ours, theirs = socket.socketpair()
-        # Without a buffer, so that closing it cannot fail.
-        with theirs, ours:
-            self._requests = ours.makefile("rwb", buffering=0)
-            # In a group of its own, so that Ctrl-C does not reach it.
+        parent_end, child_end = socket.socketpair()
+        # The socket file is unbuffered, so that closing it cannot fail.
+        with child_end, parent_end:
+            self._requests = parent_end.makefile("rwb", buffering=0)
+            # The server gets its own process group, so that Ctrl-C does not reach it.
             self._process = subprocess.Popen(
-                STARTER, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, stderr=errors, process_group=0
+                FORK_SERVER_COMMAND, stdin=child_end.fileno(), stdout=subprocess.DEVNULL, stderr=errors, process_group=0
             )
 
-    def ask(self, request: str) -> int:
-        """Return the answer to a line. Raises `OSError` if the process has ended."""
+    def send_request(self, request: str) -> int:
+        """Send one line to the server, and return its reply. Raises `OSError` if the server has exited."""
         with suppress(ConnectionError):
             self._requests.write(request.encode() + b"\n")
             if answer := self._requests.readline():
                 return int(answer)
         raise ChildProcessError(f"the process that starts runs has ended with exit code {self._process.wait()}")
 
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         return self._process.poll() is None
 
     def close(self) -> int:
-        """End the process, unless it has ended, and return its exit code."""
+        """Kill the server if it is still running, and return its exit code."""
         with self._requests:
             self._process.kill()
         return self._process.wait()
 
 
 class RunProcess:
-    """The process of a run, which leads a process group. Nothing else can get its id before it is reaped."""
+    """The process of a run, which leads a process group. Its process id cannot be reused until it is reaped."""
 
-    def __init__(self, starter: Starter, words: Sequence[str], memory_mb: int, output: Path) -> None:
-        """Call `splitbrain` with these arguments. Raises `OSError` if the starter has ended."""
-        self.starter = starter
-        request = {"words": words, "memory_bytes": memory_mb << 20, "output": str(output)}
-        self.pid = starter.ask(json.dumps(request))
+    def __init__(self, server: ForkServer, arguments: Sequence[str], memory_mb: int, output: Path) -> None:
+        """Start `splitbrain` with these arguments. Raises `OSError` if the fork server has exited."""
+        self.server = server
+        request = {"words": arguments, "memory_bytes": memory_mb << 20, "output": str(output)}
+        self.pid = server.send_request(json.dumps(request))
 
-    def ends_within(self, seconds: float) -> bool:
-        """Return whether the process ends within that time.
+    def wait_for_exit(self, seconds: float) -> bool:
+        """Wait up to `seconds` for the process to exit, and return whether it did.
 
-        This polls because only the starter can call `waitpid`, and the Python builds of conda-forge and uv have no
+        This polls because only the fork server can call `waitpid`, and the Python builds of conda-forge and uv have no
         `os.pidfd_open`.
         """
         deadline = time.monotonic() + seconds
@@ -79,8 +79,10 @@ class RunProcess:
             os.killpg(self.pid, number)
 
     def reap(self) -> int:
-        """Return the exit code, once the whole group has ended. Raises `OSError` if the starter has."""
-        return self.starter.ask("reap")
+        """Return the exit code. Call this after the whole group has ended. Raises `OSError` if the fork server has
+        exited.
+        """
+        return self.server.send_request("reap")
 
 
 class ChildProcesses:
@@ -89,19 +91,19 @@ class ChildProcesses:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._running: set[RunProcess] = set()
-        self._idle: list[Starter] = []
+        self._idle_servers: list[ForkServer] = []
         self.stopping = False
 
-    def start(self, words: Sequence[str], memory_mb: int, output: Path) -> RunProcess | None:
-        """Call `splitbrain` with these arguments; return None if everything is being stopped. Raises `OSError`."""
+    def start(self, arguments: Sequence[str], memory_mb: int, output: Path) -> RunProcess | None:
+        """Start `splitbrain` with these arguments. Return None if `stop` has been called. Raises `OSError`."""
         with self._lock, output.open("wb") as errors:
             if self.stopping:
                 return None
-            starter = self._idle_starter() or Starter(errors)
+            server = self._take_idle_server() or ForkServer(errors)
         try:
-            process = RunProcess(starter, words, memory_mb, output)  # a new starter takes a second to answer
+            process = RunProcess(server, arguments, memory_mb, output)  # a new server takes a second to reply
         except BaseException:
-            starter.close()
+            server.close()
             raise
         with self._lock:
             self._running.add(process)
@@ -115,10 +117,10 @@ class ChildProcesses:
             self._running.discard(process)
         try:
             code = process.reap()
-        except OSError:  # the starter was killed, and the run with it
-            return process.starter.close()
+        except OSError:  # the fork server was killed, and the run with it
+            return process.server.close()
         with self._lock:
-            self._idle.append(process.starter)
+            self._idle_servers.append(process.server)
             if self.stopping:
                 self._close_idle()
         return code
@@ -131,7 +133,7 @@ class ChildProcesses:
             self._close_idle()
 
     def interrupt(self) -> None:
-        """Make the processes that are tearing down give up within seconds and report what they leave."""
+        """Send SIGINT, which makes runs abandon their teardown within seconds and report what they leave behind."""
         with self._lock:
             self._signal_all(signal.SIGINT)
 
@@ -139,15 +141,15 @@ class ChildProcesses:
         for process in self._running:
             process.signal_group(number)
 
-    def _idle_starter(self) -> Starter | None:
-        """Return a starter without a run, unless all that there were have been killed."""
-        while self._idle:
-            starter = self._idle.pop()
-            if starter.alive():
-                return starter
-            starter.close()
+    def _take_idle_server(self) -> ForkServer | None:
+        """Remove and return an idle fork server that is still alive, or None. Dead servers are discarded."""
+        while self._idle_servers:
+            server = self._idle_servers.pop()
+            if server.is_alive():
+                return server
+            server.close()
         return None
 
     def _close_idle(self) -> None:
-        while self._idle:
-            self._idle.pop().close()
+        while self._idle_servers:
+            self._idle_servers.pop().close()

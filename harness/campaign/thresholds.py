@@ -1,4 +1,4 @@
-"""Thresholds on what users notice, such as `p99<500ms`: their grammar, and whether a run meets one. Pure."""
+"""Parse performance thresholds such as `p99<500ms`, and check runs against them."""
 
 from __future__ import annotations
 
@@ -24,65 +24,65 @@ _UNITS = {
     "rate": {"/s": 1.0, "": 1.0},
 }
 _SYNTAX = r"\s*(\w+)\s*(<=|>=|<|>)\s*([0-9]{1,15}(?:\.[0-9]{1,15})?)\s*(\S*)\s*"
-_EXPECTED = (
+_SYNTAX_HINT = (
     f"write METRIC<NUMBER UNIT, such as p99<500ms, availability>99% or recovery<10s; metrics: {', '.join(_METRICS)}"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Threshold:
-    """A bound on one figure of every conclusive run. Times are in seconds."""
+    """A bound on one metric that every conclusive run must meet. Times are in seconds."""
 
     text: str
     metric: str
-    above: bool
+    is_lower_bound: bool
     inclusive: bool
     bound: float
 
     def applies_to(self, row: Row) -> bool:
-        """Return whether the run can have that figure: without a fault there is nothing to recover from."""
+        """Return whether the metric is defined for the run. Recovery time is defined only for runs with faults."""
         return self.metric != "recovery" or bool(row.faults)
 
-    def holds(self, row: Row) -> bool:
-        """Return whether the run, which has the figure, meets the threshold."""
-        figure = self._known_figure(row)
-        if figure == self.bound:
+    def is_met_by(self, row: Row) -> bool:
+        """Return whether the run meets the threshold. The metric must have been measured."""
+        measurement = self._require_measurement(row)
+        if measurement == self.bound:
             return self.inclusive
-        return (figure > self.bound) == self.above
+        return (measurement > self.bound) == self.is_lower_bound
 
-    def figure(self, row: Row) -> float | None:
-        """Return the run's figure in the unit of the bound, or None if it was not measured."""
+    def measure(self, row: Row) -> float | None:
+        """Return the run's value of the metric in the unit of `bound`, or None if it was not measured."""
         field, _ = _METRICS[self.metric]
         value: float | None = getattr(row.statistics, field, None)
         return value if value is None or not field.endswith("_ms") else value / 1e3
 
     def format(self, row: Row) -> str:
-        """Return the run's figure with its unit."""
-        figure, dimension = self._known_figure(row), _METRICS[self.metric][1]
+        """Format the run's value of the metric with its unit."""
+        measurement, dimension = self._require_measurement(row), _METRICS[self.metric][1]
         if dimension == "time":
-            return f"{1e3 * figure:.1f} ms" if figure < 1 else f"{figure:.2f} s"
-        return f"{100 * figure:.2f} %" if dimension == "share" else f"{figure:.1f}/s"
+            return f"{1e3 * measurement:.1f} ms" if measurement < 1 else f"{measurement:.2f} s"
+        return f"{100 * measurement:.2f} %" if dimension == "share" else f"{measurement:.1f}/s"
 
-    def worst(self, rows: list[Row]) -> Row:
-        """Return the run that misses the threshold by most, or meets it by least. All must have the figure."""
-        return (min if self.above else max)(rows, key=self._known_figure)
+    def find_worst(self, rows: list[Row]) -> Row:
+        """Return the run with the worst value of the metric, which must have been measured in all `rows`."""
+        return (min if self.is_lower_bound else max)(rows, key=self._require_measurement)
 
-    def _known_figure(self, row: Row) -> float:
-        figure = self.figure(row)
-        assert figure is not None, row.run
-        return figure
+    def _require_measurement(self, row: Row) -> float:
+        measurement = self.measure(row)
+        assert measurement is not None, row.run
+        return measurement
 
 
 def parse_threshold(text: str) -> Threshold:
-    """Return the threshold of a text such as `p99<500ms`. Raises ValueError with what would be right."""
+    """Parse a threshold such as `p99<500ms`. Raises `ValueError` with the expected syntax."""
     match = re.fullmatch(_SYNTAX, text)
     if match is None or match[1] not in _METRICS:
-        raise ValueError(f"{text}: {_EXPECTED}")
+        raise ValueError(f"{text}: {_SYNTAX_HINT}")
     metric, comparison, number, unit = match.groups()
     units = _UNITS[_METRICS[metric][1]]
     if unit not in units:
         raise ValueError(f"{text}: the unit of {metric} is {' or '.join(unit or 'none' for unit in units)}")
     bound = float(number) * units[unit]
     if units is _UNITS["share"] and bound > 1:
-        raise ValueError(f"{text}: more than everything; write {metric}{comparison}{number}%, or a share such as 0.99")
+        raise ValueError(f"{text}: more than 100 %; write {metric}{comparison}{number}%, or a fraction such as 0.99")
     return Threshold(re.sub(r"\s", "", text), metric, comparison[0] == ">", comparison.endswith("="), bound)

@@ -1,1 +1,1 @@
-"""What is known of finished runs: read from their directories, and indexed."""
+"""Read finished runs from their directories, and index them in SQLite."""

@@ -1,6 +1,6 @@
-"""Cells and jobs: a cell is one combination of a plan's axes, a job is a cell with a seed.
+"""Cells and jobs. A cell is one combination of the values of a plan's axes, and a job is a cell with a seed.
 
-Pure. Not responsible for which cells a plan has (`expand`), or for running them.
+`campaign.expand_plan` computes the cells and jobs of a plan.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     interval: float | None = None
     time_limit: float | None = None
 
-    def words(self) -> list[str]:
-        """Return the options of `splitbrain run` that make runs of this cell."""
+    def to_arguments(self) -> list[str]:
+        """Return the command-line arguments that make `splitbrain run` run this cell."""
         return options.words(msgspec.structs.asdict(self))
 
     def __str__(self) -> str:
         """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""
         values = {name: getattr(self, name) for name in OPTIONS if name != "env"}
-        given = [f"{name}={plain(value)}" for name, value in values.items() if not is_left_out(name, value)]
-        return " ".join([self.env, *given])
+        settings = [f"{name}={plain(value)}" for name, value in values.items() if not is_left_out(name, value)]
+        return " ".join([self.env, *settings])
 
 
 class Job(msgspec.Struct, frozen=True):
-    """A run to make: the cell with that number, with that seed. Its key is unique in its campaign."""
+    """A planned run: a cell, its index in the campaign (`number`), and a seed. `key` is unique in the campaign."""
 
     number: int
     cell: Cell
@@ -50,17 +50,17 @@ class Job(msgspec.Struct, frozen=True):
         return f"{self.number:03d}-{self.seed}"
 
 
-def cell_of_command(command: str) -> tuple[Cell, int] | None:
+def parse_run_command(command: str) -> tuple[Cell, int] | None:
     """Return the cell and seed of a `splitbrain run` command line; None if it does not name them."""
     flags = {option.flag: name for name, option in OPTIONS.items()}
-    given: dict[str, object] = {}
+    values: dict[str, object] = {}
     try:
-        words = iter(shlex.split(command)[2:])
-        for flag in words:
+        arguments = iter(shlex.split(command)[2:])
+        for flag in arguments:
             name = flags.get(flag, flag)
-            given[name] = True if name in OPTIONS and OPTIONS[name].kind is bool else next(words)
-        given["rate"] = options.number_or_word(given.get("rate"))
-        seed = msgspec.convert(given.pop("--seed"), Integer, strict=False)
-        return msgspec.convert(given, Cell, strict=False), seed
+            values[name] = True if name in OPTIONS and OPTIONS[name].kind is bool else next(arguments)
+        values["rate"] = options.number_or_word(values.get("rate"))
+        seed = msgspec.convert(values.pop("--seed"), Integer, strict=False)
+        return msgspec.convert(values, Cell, strict=False), seed
     except (ValueError, KeyError, StopIteration):  # msgspec raises a ValueError
         return None

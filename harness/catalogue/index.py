@@ -1,7 +1,7 @@
-"""The catalogue: an SQLite index over the rows of all runs in a store.
+"""The catalogue: an SQLite index of the rows of all runs in a store.
 
-The run directories are the truth, so the file can be deleted at any time. Refreshing it is cheap when nothing has
-changed: a folder with the same modification time as before has no new run.
+The run directories are the source of truth, so the database can be deleted at any time. A refresh is cheap when nothing
+has changed, because it skips every folder whose modification time is the same as before.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import msgspec
 
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.catalogue.row_builder import row_of_directory
+from splitbrain.harness.catalogue.row_builder import read_run_row
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
@@ -28,12 +28,12 @@ from splitbrain.harness.untrusted_files import Absent, BadRecord, is_text, requi
 
 FILE = "catalogue.sqlite"
 SCHEMA = 2
-"""In schema 1 the runs of version 0.1.0 have other names than today's."""
-_BUSY_S = 30.0
-_STABLE_NS = 2_000_000_000
-"""A folder changed more recently than that may change again within the same modification time."""
+"""Schema 1 stored the runs of version 0.1.0 under their old names (see `legacy_names`)."""
+_BUSY_TIMEOUT_S = 30.0
+_MTIME_GRANULARITY_NS = 2_000_000_000
+"""A folder that was modified more recently than this may change again without getting a new modification time."""
 
-_TABLES = """
+_CREATE_TABLES = """
 CREATE TABLE IF NOT EXISTS runs (
     run TEXT PRIMARY KEY, campaign TEXT, env TEXT NOT NULL, cell TEXT NOT NULL, seed INTEGER, verdict TEXT NOT NULL,
     ended TEXT NOT NULL, signature TEXT, version TEXT NOT NULL, began REAL NOT NULL
@@ -47,12 +47,12 @@ CREATE INDEX IF NOT EXISTS runs_cell ON runs (cell, seed, began);
 CREATE INDEX IF NOT EXISTS runs_campaign ON runs (campaign, began);
 CREATE TABLE IF NOT EXISTS folders (folder TEXT PRIMARY KEY, modified_ns INTEGER NOT NULL) WITHOUT ROWID;
 """
-"""The searched columns are separate from the whole rows, so a search reads a fraction of the file."""
+"""The searchable columns are stored apart from the encoded rows, so that a search reads only a fraction of the file."""
 
-_DROP = "DROP TABLE IF EXISTS runs; DROP TABLE IF EXISTS rows; DROP TABLE IF EXISTS folders;"
+_DROP_TABLES = "DROP TABLE IF EXISTS runs; DROP TABLE IF EXISTS rows; DROP TABLE IF EXISTS folders;"
 
 _FOLDER = "substr(run, 1, instr(run, '/') - 1)"
-_FOR_LISTS = f"""
+_CREATE_LISTING_INDEXES = f"""
 DROP INDEX runs_began;
 DROP INDEX runs_verdict;
 CREATE INDEX runs_began ON runs (began, run, cell);
@@ -60,17 +60,20 @@ CREATE INDEX runs_verdict ON runs (verdict, began, run, cell, version);
 CREATE INDEX runs_folder ON runs ({_FOLDER}, verdict, began) WHERE campaign IS NOT NULL;
 ANALYZE;
 """
-"""Wider indexes, which answer whatever a list asks. Only a copy has them, since they slow campaigns down."""
+"""Covering indexes for the web server's listings. Only its copy of the catalogue has them, since they slow inserts
+down.
+"""
 
-_MASTER = bytes.fromhex("d9d505f920a163d7")
-"""A journal with this ending names another file, which SQLite would delete; the catalogue never writes one."""
+_SUPER_JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
+"""A journal that ends with these bytes names another file, which SQLite would delete. The catalogue never writes one.
+"""
 
 _encode = msgspec.json.Encoder().encode
 _decoder = msgspec.json.Decoder(Row)
 
 
-def _decode(row: bytes) -> Row:
-    """Return the row. Raises `sqlite3.DatabaseError`, like any other damage to the file."""
+def _decode_row(row: bytes) -> Row:
+    """Decode a stored row. Raises `sqlite3.DatabaseError` if it is malformed, as for any other corruption."""
     try:
         return _decoder.decode(row)
     except (msgspec.MsgspecError, TypeError, UnicodeDecodeError, RecursionError) as error:
@@ -78,9 +81,10 @@ def _decode(row: bytes) -> Row:
 
 
 class Filter(msgspec.Struct, frozen=True, kw_only=True):
-    """Conditions on rows; None means any. Times are epoch seconds.
+    """Conditions on rows. A field that is None matches every row. Times are in seconds since the epoch.
 
-    `cell`, `signature` and `nemesis` match parts of the text; what a row says of no `system` had the default one.
+    `cell`, `signature` and `nemesis` match substrings, and `exactly` matches a whole cell. A row that names no system
+    counts as a run of the default system.
     """
 
     verdict: Sequence[str] | None = None
@@ -95,24 +99,31 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
     since: float | None = None
     until: float | None = None
 
-    def where(self) -> tuple[str, list[object]]:
-        """Return the condition in SQL, and its parameters."""
+    def to_sql(self) -> tuple[str, list[object]]:
+        """Return the filter as an SQL condition and its parameters."""
         conditions: list[tuple[str, Sequence[object]]] = []
         if self.verdict is not None:
             outcomes = [name for name in self.verdict if name in list(Outcome)]
-            ends = [name for name in self.verdict if name not in outcomes]
-            either = [f"verdict IN ({_marks(outcomes)})"] if outcomes else []
-            either += [f"ended != 'ended' AND ended IN ({_marks(ends)})"] if ends else []
-            conditions.append((f"({' OR '.join(either) or '0'})", [*outcomes, *ends]))
+            endings = [name for name in self.verdict if name not in outcomes]
+            alternatives = [f"verdict IN ({_format_placeholders(outcomes)})"] if outcomes else []
+            alternatives += [f"ended != 'ended' AND ended IN ({_format_placeholders(endings)})"] if endings else []
+            conditions.append((f"({' OR '.join(alternatives) or '0'})", [*outcomes, *endings]))
         exact = {"campaign = ?": self.campaign, "env = ?": self.env, "version = ?": self.version}
         bounds = {"began >= ?": self.since, "began < ?": self.until}
         conditions += [(text, [value]) for text, value in {**exact, **bounds}.items() if value is not None]
         conditions += [("instr(cell, ?)", [part]) for part in self.cell]
         if self.system is not None:
             default = OPTIONS["system"].default
-            conditions.append((_in_cells(f"coalesce({_option('system')}, ?) = ?"), [default, self.system]))
+            conditions.append(
+                (
+                    _build_cell_condition(f"coalesce({_build_option_expression('system')}, ?) = ?"),
+                    [default, self.system],
+                )
+            )
         if self.nemesis is not None:
-            conditions.append((_in_cells(f"instr({_option('nemesis')}, ?)"), [self.nemesis]))
+            conditions.append(
+                (_build_cell_condition(f"instr({_build_option_expression('nemesis')}, ?)"), [self.nemesis])
+            )
         if self.exactly is not None:
             conditions.append(("cell = ?", [str(self.exactly)]))
         if self.signature is not None:
@@ -122,43 +133,46 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CampaignCounts(msgspec.Struct, frozen=True):
-    """A campaign by the name of its directory: when its first run began, and its runs by verdict."""
+    """A campaign's directory name, the start time of its first run, and its number of runs by verdict."""
 
     name: str
     began: float
     counts: dict[str, int]
 
 
-def _in_cells(condition: str) -> str:
-    """Return a condition that is computed once for each cell, of which there are few: the limit keeps it outside."""
+def _build_cell_condition(condition: str) -> str:
+    """Wrap an SQL condition so that it is evaluated once per distinct cell instead of once per run.
+
+    `LIMIT -1` stops SQLite from pushing the condition down into the subquery.
+    """
     return f"cell IN (SELECT cell FROM (SELECT DISTINCT cell FROM runs LIMIT -1) WHERE {condition})"
 
 
-def _option(name: str) -> str:
-    """Return the value of an option within a cell's text as SQL; NULL if the cell leaves it out."""
-    mark = f"' {name}='"
-    rest = f"(substr(cell, instr(cell, {mark}) + {len(name) + 2}) || ' ')"
-    return f"CASE WHEN instr(cell, {mark}) THEN substr({rest}, 1, instr({rest}, ' ') - 1) END"
+def _build_option_expression(name: str) -> str:
+    """Return an SQL expression that extracts an option's value from the `cell` column, or NULL if it is absent."""
+    prefix = f"' {name}='"
+    rest = f"(substr(cell, instr(cell, {prefix}) + {len(name) + 2}) || ' ')"
+    return f"CASE WHEN instr(cell, {prefix}) THEN substr({rest}, 1, instr({rest}, ' ') - 1) END"
 
 
 Parameters = ParamSpec("Parameters")
-Answer = TypeVar("Answer")
+ReturnType = TypeVar("ReturnType")
 
 
 def _rebuild_if_broken(
-    query: Callable[Concatenate[Catalogue, Parameters], Answer],
-) -> Callable[Concatenate[Catalogue, Parameters], Answer]:
-    """Return the same query, which rebuilds a broken catalogue and tries again."""
+    query: Callable[Concatenate[Catalogue, Parameters], ReturnType],
+) -> Callable[Concatenate[Catalogue, Parameters], ReturnType]:
+    """Decorate a method of `Catalogue` so that a database error rebuilds the catalogue and retries the call once."""
 
     @wraps(query)
-    def repaired(catalogue: Catalogue, /, *arguments: Parameters.args, **options: Parameters.kwargs) -> Answer:
+    def wrapper(catalogue: Catalogue, /, *arguments: Parameters.args, **options: Parameters.kwargs) -> ReturnType:
         try:
             return query(catalogue, *arguments, **options)
         except sqlite3.DatabaseError as error:
             catalogue.rebuild(error)
             return query(catalogue, *arguments, **options)
 
-    return repaired
+    return wrapper
 
 
 class Catalogue:
@@ -171,10 +185,10 @@ class Catalogue:
         self.store = store
         path = file or store / FILE
         self._path: Path | None = path
-        self._say = say
-        self._connection = _in_memory()
+        self._notify = say
+        self._connection = _connect_in_memory()
         try:
-            self._connection = _connected(path)
+            self._connection = _connect(path)
         except sqlite3.DatabaseError as error:
             self.rebuild(error)
 
@@ -182,47 +196,50 @@ class Catalogue:
         self._connection.close()
 
     def rebuild(self, error: sqlite3.DatabaseError) -> None:
-        """Read all runs again. Raises the error if that was tried before."""
+        """Recover from `error` by reading all runs again. Re-raises `error` if the catalogue was already rebuilt."""
         if self._path is None:
             raise error
         self._connection.close()
         path, self._path = self._path, None
         try:
-            if not _is_broken(error):
+            if not _is_corruption(error):
                 raise error
-            _remove(path)
-            self._connection = _connected(path)
-            self._say(f"{path}: {error}: rebuilt from the runs")
+            _delete_database(path)
+            self._connection = _connect(path)
+            self._notify(f"{path}: {error}: rebuilt from the runs")
         except (sqlite3.DatabaseError, OSError) as failure:
-            self._connection = _in_memory()
-            self._say(f"{path}: {failure}: reading the runs instead")
+            self._connection = _connect_in_memory()
+            self._notify(f"{path}: {failure}: reading the runs instead")
         self.refresh()
 
     @_rebuild_if_broken
     def add(self, rows: Iterable[Row]) -> None:
         """Add rows, replacing older ones of the same runs."""
-        known = list(rows)
+        new_rows = list(rows)
         with self._connection as connection:
             connection.executemany(
-                "INSERT OR REPLACE INTO rows VALUES (?, ?)", [(one.run, _encode(one)) for one in known]
+                "INSERT OR REPLACE INTO rows VALUES (?, ?)", [(row.run, _encode(row)) for row in new_rows]
             )
-            connection.executemany(f"INSERT OR REPLACE INTO runs VALUES ({_marks(range(10))})", map(_columns, known))
+            connection.executemany(
+                f"INSERT OR REPLACE INTO runs VALUES ({_format_placeholders(range(10))})",
+                map(_extract_columns, new_rows),
+            )
 
     @_rebuild_if_broken
-    def rows(self, wanted: Filter = Filter(), limit: int | None = None, skip: int = 0) -> list[Row]:  # noqa: B008 (frozen)
+    def rows(self, row_filter: Filter = Filter(), limit: int | None = None, skip: int = 0) -> list[Row]:  # noqa: B008 (frozen)
         """Return the matching rows, the newest first, without the first `skip`."""
-        condition, values = wanted.where()
-        found = f"SELECT run, began FROM runs WHERE {condition} ORDER BY began DESC, run DESC LIMIT ? OFFSET ?"
-        text = f"SELECT row FROM ({found}) JOIN rows USING (run) ORDER BY began DESC, run DESC"
-        most = -1 if limit is None else limit
-        return [_decode(row) for (row,) in self._connection.execute(text, [*values, most, skip])]
+        condition, values = row_filter.to_sql()
+        subquery = f"SELECT run, began FROM runs WHERE {condition} ORDER BY began DESC, run DESC LIMIT ? OFFSET ?"
+        query = f"SELECT row FROM ({subquery}) JOIN rows USING (run) ORDER BY began DESC, run DESC"
+        sql_limit = -1 if limit is None else limit
+        return [_decode_row(row) for (row,) in self._connection.execute(query, [*values, sql_limit, skip])]
 
     @_rebuild_if_broken
-    def counts(self, wanted: Filter = Filter()) -> dict[str, int]:  # noqa: B008 (frozen)
+    def counts(self, row_filter: Filter = Filter()) -> dict[str, int]:  # noqa: B008 (frozen)
         """Return the number of matching rows by verdict."""
-        condition, values = wanted.where()
-        text = f"SELECT verdict, count(*) FROM runs WHERE {condition} GROUP BY verdict ORDER BY verdict"
-        return {str(verdict): count for verdict, count in self._connection.execute(text, values)}
+        condition, values = row_filter.to_sql()
+        query = f"SELECT verdict, count(*) FROM runs WHERE {condition} GROUP BY verdict ORDER BY verdict"
+        return {str(verdict): count for verdict, count in self._connection.execute(query, values)}
 
     @_rebuild_if_broken
     def campaigns(self, plan: str | None = None) -> list[CampaignCounts]:
@@ -230,79 +247,80 @@ class Catalogue:
 
         `plan` limits that to the campaigns of one plan, whose directories are named `<plan>-<time>`.
         """
-        text = f"""
+        query = f"""
             SELECT {_FOLDER} folder, verdict, count(*), min(began) FROM runs
             WHERE campaign IS NOT NULL GROUP BY folder, verdict ORDER BY folder"""
-        found: dict[str, CampaignCounts] = {}
-        for folder, verdict, count, began in self._connection.execute(text):
+        by_folder: dict[str, CampaignCounts] = {}
+        for folder, verdict, count, began in self._connection.execute(query):
             if plan in (None, folder.rpartition("-")[0]):
-                known = found.get(folder, CampaignCounts(folder, began, {}))
-                counts = {**known.counts, verdict: count}
-                found[folder] = CampaignCounts(folder, min(began, known.began), counts)
-        return sorted(found.values(), key=lambda one: (-one.began, one.name))
+                previous = by_folder.get(folder, CampaignCounts(folder, began, {}))
+                counts = {**previous.counts, verdict: count}
+                by_folder[folder] = CampaignCounts(folder, min(began, previous.began), counts)
+        return sorted(by_folder.values(), key=lambda campaign: (-campaign.began, campaign.name))
 
     @_rebuild_if_broken
-    def failed(self, limit: int) -> list[tuple[Cell, int]]:
-        """Return the cells and seeds whose last run was invalid or crashed, the newest first."""
-        text = """
+    def list_failed_tests(self, limit: int) -> list[tuple[Cell, int]]:
+        """Return up to `limit` (cell, seed) pairs whose latest finished run was invalid or crashed, newest first."""
+        query = """
             SELECT row FROM (
                 SELECT run, verdict, began, row_number() OVER (PARTITION BY cell, seed ORDER BY began DESC) n
                 FROM runs WHERE verdict NOT IN (?, ?) AND (cell, seed) IN (
                     SELECT cell, seed FROM runs WHERE verdict IN (?, ?)))
             JOIN rows USING (run) WHERE n = 1 AND verdict IN (?, ?) ORDER BY began DESC LIMIT ?"""
-        uncounted, bad = (Outcome.INTERRUPTED, Outcome.INCOMPLETE), (Outcome.INVALID, Outcome.CRASH)
-        found = self._connection.execute(text, [*map(str, (*uncounted, *bad, *bad)), limit])
-        rows = [_decode(row) for (row,) in found]
+        uncounted, failing = (Outcome.INTERRUPTED, Outcome.INCOMPLETE), (Outcome.INVALID, Outcome.CRASH)
+        cursor = self._connection.execute(query, [*map(str, (*uncounted, *failing, *failing)), limit])
+        rows = [_decode_row(row) for (row,) in cursor]
         return [(row.cell, row.seed) for row in rows if row.seed is not None]
 
     @_rebuild_if_broken
     def refresh(self, progress: Callable[[int], None] = lambda count: None) -> None:
         """Update the catalogue from the directories. `progress` is called with the number of runs read so far."""
-        read, there = 0, sorted(_folders(self.store))
-        seen = dict(self._connection.execute("SELECT folder, modified_ns FROM folders"))
-        for folder in there:
+        runs_read, folders = 0, sorted(_list_folders(self.store))
+        recorded_mtimes = dict(self._connection.execute("SELECT folder, modified_ns FROM folders"))
+        for folder in folders:
             modified_ns = os.stat(f"{self.store}/{folder}").st_mtime_ns
-            if seen.get(folder) != modified_ns:
-                read = self._read(folder, read, progress)
-                stable = time.time_ns() - modified_ns > _STABLE_NS
-                self._mark(folder, modified_ns if stable else 0)
-        for folder in set(seen) - set(there):
-            self.remove(self.runs_in(folder))
+            if recorded_mtimes.get(folder) != modified_ns:
+                runs_read = self._sync_folder(folder, runs_read, progress)
+                stable = time.time_ns() - modified_ns > _MTIME_GRANULARITY_NS
+                self._record_mtime(folder, modified_ns if stable else 0)
+        for folder in set(recorded_mtimes) - set(folders):
+            self.remove(self.list_runs_in(folder))
             with self._connection:
                 self._connection.execute("DELETE FROM folders WHERE folder = ?", [folder])
         unfinished = self.rows(Filter(verdict=[Outcome.INCOMPLETE]))
-        current = [(row, row_of_directory(self.store, self.store / row.run)) for row in unfinished]
-        self.add(now for before, now in current if now is not None and now != before)
-        self.remove([before.run for before, now in current if now is None])
+        current = [(row, read_run_row(self.store, self.store / row.run)) for row in unfinished]
+        self.add(after for before, after in current if after is not None and after != before)
+        self.remove([before.run for before, after in current if after is None])
 
     def compact(self) -> None:
-        """Give the room of deleted rows back to the disk, unless that is full or another process is writing."""
+        """Release the disk space of deleted rows. Does nothing if the disk is full or another process is writing."""
         with suppress(sqlite3.OperationalError):
             self._connection.execute("VACUUM")
 
-    def _read(self, folder: str, read: int, progress: Callable[[int], None]) -> int:
+    def _sync_folder(self, folder: str, runs_read: int, progress: Callable[[int], None]) -> int:
         """Add a folder's new runs, remove deleted ones, and return the number of runs read so far."""
-        known = self.runs_in(folder)
+        indexed = self.list_runs_in(folder)
         with os.scandir(self.store / folder) as entries:
-            there = {f"{folder}/{entry.name}" for entry in entries if _may_be_run(entry)}
+            on_disk = {f"{folder}/{entry.name}" for entry in entries if _is_visible_directory(entry)}
         batch: list[Row] = []
-        for run in sorted(there - known):
-            row = row_of_directory(self.store, self.store / run)
+        for run in sorted(on_disk - indexed):
+            row = read_run_row(self.store, self.store / run)
             batch += [] if row is None else [row]
-            read += 1
+            runs_read += 1
             if len(batch) >= 1000:
                 self.add(batch)
                 batch = []
-                progress(read)
+                progress(runs_read)
         self.add(batch)
-        self.remove(known - there)
-        return read
+        self.remove(indexed - on_disk)
+        return runs_read
 
-    def runs_in(self, folder: str) -> set[str]:
+    def list_runs_in(self, folder: str) -> set[str]:
+        """Return the indexed runs in a top-level folder, as paths relative to the store."""
         query = "SELECT run FROM runs WHERE run >= ? AND run < ?"  # in ASCII 0 follows the slash
         return {run for (run,) in self._connection.execute(query, [f"{folder}/", f"{folder}0"])}
 
-    def _mark(self, folder: str, modified_ns: int) -> None:
+    def _record_mtime(self, folder: str, modified_ns: int) -> None:
         with self._connection:
             self._connection.execute("INSERT OR REPLACE INTO folders VALUES (?, ?)", [folder, modified_ns])
 
@@ -314,103 +332,108 @@ class Catalogue:
 
 
 @contextmanager
-def opened(store: Path, rebuild: bool = False, say: Callable[[str], None] = lambda notice: None) -> Iterator[Catalogue]:
-    """Open the catalogue of a store, creating or rebuilding it if necessary; `say` gets a notice if it was broken.
+def open_catalogue(
+    store: Path, rebuild: bool = False, say: Callable[[str], None] = lambda notice: None
+) -> Iterator[Catalogue]:
+    """Open the catalogue of a store, creating or rebuilding it if necessary.
 
-    Raises `UsageError`.
+    `say` is called with a notice if the catalogue was corrupt. Raises `UsageError`.
     """
     path = store.resolve() / FILE
     if not path.parent.is_dir():
         raise UsageError(f"--store {store}: no such directory")
     if rebuild:
         try:
-            _remove(path)
+            _delete_database(path)
         except OSError as error:
             raise UsageError(f"{path}: {error.strerror}; name a writable store") from error
-    for file in _files(path):
-        _require_safe(file)
-    with closing(Catalogue(path.parent, say)) as known:
-        yield known
+    for file in _list_database_files(path):
+        _require_safe_file(file)
+    with closing(Catalogue(path.parent, say)) as catalogue:
+        yield catalogue
 
 
-def copy(store: Path, target: Path, for_lists: bool = True) -> None:
-    """Copy the catalogue of a store to a new file, without changing the store. `for_lists` adds their indexes.
+def copy_catalogue(store: Path, target: Path, with_listing_indexes: bool = True) -> None:
+    """Copy the catalogue of a store to a new file, without modifying the store. Raises `sqlite3.DatabaseError`.
 
-    Raises `sqlite3.DatabaseError`.
-
-    While nobody has it open there is no log beside it, and SQLite must not begin one.
+    If no process has the catalogue open, it has no write-ahead log. It is then opened as immutable, so that SQLite does
+    not create a log.
     """
     source = store.resolve() / FILE
-    for file in _files(source):
-        _require_safe(file)
+    for file in _list_database_files(source):
+        _require_safe_file(file)
     if source.exists():
         mode = "mode=ro" if source.with_name(f"{FILE}-wal").exists() else "immutable=1"
         with (
-            closing(sqlite3.connect(f"{source.as_uri()}?{mode}", uri=True)) as known,
-            closing(sqlite3.connect(target)) as new,
+            closing(sqlite3.connect(f"{source.as_uri()}?{mode}", uri=True)) as original,
+            closing(sqlite3.connect(target)) as duplicate,
         ):
-            known.backup(new)
-            if for_lists:
-                new.executescript(_FOR_LISTS)
+            original.backup(duplicate)
+            if with_listing_indexes:
+                duplicate.executescript(_CREATE_LISTING_INDEXES)
 
 
-def _files(path: Path) -> list[Path]:
+def _list_database_files(path: Path) -> list[Path]:
     """Return the database and the files that SQLite keeps beside it."""
     return [path.with_name(path.name + suffix) for suffix in ("", "-wal", "-shm", "-journal")]
 
 
-def _remove(path: Path) -> None:
-    for file in _files(path):
+def _delete_database(path: Path) -> None:
+    for file in _list_database_files(path):
         file.unlink(missing_ok=True)
 
 
-def _connected(path: Path | str) -> sqlite3.Connection:
-    connection = sqlite3.connect(path, timeout=_BUSY_S)
+def _connect(path: Path | str) -> sqlite3.Connection:
+    connection = sqlite3.connect(path, timeout=_BUSY_TIMEOUT_S)
     try:
-        _prepare(connection, path)
+        _initialize_schema(connection, path)
     except BaseException:
         connection.close()
         raise
     return connection
 
 
-def _in_memory() -> sqlite3.Connection:
+def _connect_in_memory() -> sqlite3.Connection:
     """Return an empty catalogue that is lost when closed."""
-    return _connected(":memory:")
+    return _connect(":memory:")
 
 
-def _is_broken(error: sqlite3.DatabaseError) -> bool:
-    """Return whether the file itself is at fault, not its directory, the disk or another process."""
+def _is_corruption(error: sqlite3.DatabaseError) -> bool:
+    """Return whether the error was caused by the file's content, as opposed to its directory, the disk or a lock."""
     name = getattr(error, "sqlite_errorname", None)
-    return name is None or name.startswith(_BROKEN)
+    return name is None or name.startswith(_CORRUPTION_ERRORS)
 
 
-_BROKEN = (
+_CORRUPTION_ERRORS = (
     *("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_FORMAT", "SQLITE_IOERR_SHORT_READ"),
     *("SQLITE_ERROR", "SQLITE_SCHEMA", "SQLITE_CONSTRAINT", "SQLITE_MISMATCH", "SQLITE_TOOBIG"),
 )
 """Prefixes of errors caused by the file's content; SQLITE_ERROR is a missing table or column."""
 
 
-def _require_safe(file: Path) -> None:
+def _require_safe_file(file: Path) -> None:
     """Raise `UsageError` if SQLite would write to or delete another file through this one."""
     hint = "splitbrain runs --reindex rebuilds the catalogue"
     try:
         require_file(file)
         with file.open("rb") as content:
-            content.seek(max(0, content.seek(0, os.SEEK_END) - len(_MASTER)))
-            names_other = file.name.endswith("-journal") and content.read() == _MASTER
+            content.seek(max(0, content.seek(0, os.SEEK_END) - len(_SUPER_JOURNAL_MAGIC)))
+            has_super_journal = file.name.endswith("-journal") and content.read() == _SUPER_JOURNAL_MAGIC
     except Absent:
         return
     except BadRecord as error:
         raise UsageError(f"{error}; {hint}") from None
     except OSError as error:
         raise UsageError(f"{file}: {error.strerror}; {hint}") from None
-    if names_other:
+    if has_super_journal:
         raise UsageError(f"{file}: names another file; {hint}")
 
 
-def _prepare(connection: sqlite3.Connection, path: Path | str) -> None:
+def _initialize_schema(connection: sqlite3.Connection, path: Path | str) -> None:
+    """Configure a new connection, and recreate the tables if their schema is outdated.
+
+    Raises `sqlite3.DatabaseError` if the file has triggers or views, and `UsageError` if its schema is newer.
+    """
     connection.execute("PRAGMA trusted_schema = OFF")
     if connection.execute("SELECT 1 FROM sqlite_master WHERE type IN ('trigger', 'view')").fetchone() is not None:
         raise sqlite3.DatabaseError("unexpected triggers or views")
@@ -424,11 +447,12 @@ def _prepare(connection: sqlite3.Connection, path: Path | str) -> None:
     connection.execute("PRAGMA synchronous = NORMAL")
     if schema < SCHEMA:
         with connection:
-            connection.executescript(_DROP + _TABLES)  # the runs are read again
+            connection.executescript(_DROP_TABLES + _CREATE_TABLES)  # the runs are read again
             connection.execute(f"PRAGMA user_version = {SCHEMA}")
 
 
-def _columns(row: Row) -> tuple[object, ...]:
+def _extract_columns(row: Row) -> tuple[object, ...]:
+    """Return the values of a row for the columns of the table `runs`."""
     signature = "\n".join(map(str, row.signatures or filter(None, [row.signature]))) or None
     return (
         *(row.run, row.campaign, row.cell.env, str(row.cell), row.seed),
@@ -436,15 +460,16 @@ def _columns(row: Row) -> tuple[object, ...]:
     )
 
 
-def _marks(values: Sequence[object]) -> str:
+def _format_placeholders(values: Sequence[object]) -> str:
     return ", ".join("?" * len(values))
 
 
-def _folders(store: Path) -> list[str]:
+def _list_folders(store: Path) -> list[str]:
     with os.scandir(store) as entries:
-        return [entry.name for entry in entries if _may_be_run(entry)]
+        return [entry.name for entry in entries if _is_visible_directory(entry)]
 
 
-def _may_be_run(entry: os.DirEntry[str]) -> bool:
+def _is_visible_directory(entry: os.DirEntry[str]) -> bool:
+    """Return whether the entry is a real directory with an ordinary name, and so may be a run or contain runs."""
     hidden = entry.name.startswith(".") or is_link_name(entry.name) or not is_text(entry.name)
     return entry.is_dir(follow_symlinks=False) and not hidden

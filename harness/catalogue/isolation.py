@@ -1,4 +1,4 @@
-"""The isolation level by which the transactions of a stored run are judged."""
+"""Determine the isolation level against which the transactions of a stored run are checked."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.systems import SYSTEMS, transactions
 
 
-def recorded_isolation(directory: Path) -> str | None:
-    """Return the level in the results or, before there are any, the one that a built-in system promises.
+def read_isolation_level(directory: Path) -> str | None:
+    """Return the level in the run's results or, if they have none, the level that its built-in system promises.
 
-    Code that a run names is not loaded. Raises `UsageError` for settings that the system does not have.
+    Never imports user code that the run refers to. Raises `UsageError` for settings that the system does not have.
     """
     results, test = read_results(directory), read_test(directory)
     for check in results.checks.values() if results else ():

@@ -1,7 +1,7 @@
-"""Records of version 0.1.0 under today's names: what is shown, repeated or resumed is the test that was recorded.
+"""Translate the records of version 0.1.0 to current names, so that they still describe the test that was run.
 
-It had one system, which its records do not name, and one workload. That was called `register`, and is `cas-register`
-today: `register` only reads and writes.
+Version 0.1.0 had a single system, which its records do not name, and a single workload, which it called `register`. The
+current name of that workload is `cas-register`; the current `register` only reads and writes.
 """
 
 from __future__ import annotations
@@ -14,30 +14,30 @@ import msgspec
 
 from splitbrain.harness.catalogue.cells import Cell
 
-OLD, TODAY = "register", "cas-register"
+LEGACY_WORKLOAD, CURRENT_WORKLOAD = "register", "cas-register"
 
 
-def is_first(content: bytes) -> bool:
-    """Return whether the JSON of a run or a job is one of that version."""
+def is_legacy_record(content: bytes) -> bool:
+    """Return whether the content of a `row.json` or `job.json` was written by version 0.1.0."""
     return b'"system"' not in content
 
 
-def renamed_cell(cell: Cell) -> Cell:
-    """Return the cell of such a record."""
-    return msgspec.structs.replace(cell, workload=TODAY)
+def upgrade_cell(cell: Cell) -> Cell:
+    """Return a cell of version 0.1.0 with the current name of its workload."""
+    return msgspec.structs.replace(cell, workload=CURRENT_WORKLOAD)
 
 
-def renamed_text(text: str) -> str:
-    """Return the recorded command that repeats a run, or its cell in one line."""
-    return re.sub(rf"(--workload |\bworkload=){OLD}(?= |$)", rf"\1{TODAY}", text)
+def upgrade_text(text: str) -> str:
+    """Replace the legacy workload name in a recorded command line or in the string form of a cell."""
+    return re.sub(rf"(--workload |\bworkload=){LEGACY_WORKLOAD}(?= |$)", rf"\1{CURRENT_WORKLOAD}", text)
 
 
-def is_plan(plan: Mapping[str, Any]) -> bool:
-    """Return whether the plan of a campaign was recorded by that version."""
+def is_legacy_plan(plan: Mapping[str, Any]) -> bool:
+    """Return whether the plan of a campaign was recorded by version 0.1.0."""
     axes = plan.get("axes")
     return isinstance(axes, Mapping) and "system" not in axes
 
 
-def renamed_plan(plan: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the plan with the workload left to the system, as it is today in a plan that names none."""
-    return {**plan, "axes": {name: given for name, given in plan["axes"].items() if name != "workload"}}
+def upgrade_plan(plan: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the plan without its `workload` axis, so that it selects the system's default workload."""
+    return {**plan, "axes": {name: values for name, values in plan["axes"].items() if name != "workload"}}

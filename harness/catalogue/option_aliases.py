@@ -1,4 +1,4 @@
-"""The ways to write the options of a run that select the same system, workload and tuning."""
+"""Equivalent ways to write the options that select the system, workload and tuning of a run."""
 
 from __future__ import annotations
 
@@ -6,10 +6,13 @@ import msgspec
 
 
 class Spellings(msgspec.Struct, frozen=True):
-    """What only the user's code can tell. The run records it, since a gate never imports code that a record names.
+    """Option values that are equivalent to those of a run.
 
-    `systems` and `workloads` are names of the classes that ran; None stands for the system's default workload.
-    `default_tuning` has the settings, such as `sync=yes`, that change nothing. Runs of earlier releases have none.
+    Finding them requires importing the user's code. A gate never imports code that a record refers to, so the run
+    records them. Runs of earlier releases have none.
+
+    `systems` and `workloads` are the names of the classes that ran, where None stands for the system's default
+    workload. `default_tuning` lists the settings, such as `sync=yes`, that equal the system's defaults.
     """
 
     systems: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""Times as people write them: a date, a time, or how long ago. Pure."""
+"""Parse and format the times that users give and see: dates, times, and ages such as `12h`."""
 
 from __future__ import annotations
 
@@ -7,18 +7,21 @@ from datetime import UTC, datetime
 
 from splitbrain.harness.errors import UsageError
 
-_UNITS_S = {"min": 60.0, "h": 3600.0, "d": 86400.0, "w": 7 * 86400.0}
+_SECONDS_PER_UNIT = {"min": 60.0, "h": 3600.0, "d": 86400.0, "w": 7 * 86400.0}
 
 
-def format_time(began: float) -> str:
-    """Return the local time of epoch seconds, to the minute."""
-    return datetime.fromtimestamp(began).strftime("%Y-%m-%d %H:%M")
+def format_time(timestamp: float) -> str:
+    """Format seconds since the epoch as local time, to the minute."""
+    return datetime.fromtimestamp(timestamp).strftime("%Y-%m-%d %H:%M")
 
 
 def parse_time(option: str, text: str, now: float) -> float:
-    """Return the epoch seconds of a date, a time (local unless it has a zone), or a duration before now."""
+    """Parse a date, a time (local unless it has a zone) or an age into seconds since the epoch.
+
+    Raises `UsageError` with the name of the `option` if the text is none of these.
+    """
     if match := re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(min|h|d|w)", text):
-        return now - float(match[1]) * _UNITS_S[match[2]]
+        return now - float(match[1]) * _SECONDS_PER_UNIT[match[2]]
     try:
         return datetime.fromisoformat(text).timestamp()
     except (ValueError, OverflowError):

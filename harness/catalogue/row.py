@@ -1,4 +1,4 @@
-"""The row of a run: everything that a campaign, a gate or a list needs to know about it."""
+"""The row of a run: the summary that campaigns, gates and listings work with, stored as `row.json`."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from splitbrain.harness.untrusted_files import Command, Count, Integer, Moment, 
 
 
 class Outcome(StrEnum):
-    """The outcome of a run: one of the three verdicts, or the reason why there is none.
+    """The outcome of a run: one of the three verdicts, or the reason why it has none.
 
-    `inconclusive`: a fault had no proven effect. `interrupted`: stopped together with its campaign, and run again when
-    that is resumed. `incomplete`: still running, or killed. The last two are not counted.
+    `inconclusive` means that a fault had no proven effect. An `interrupted` run was stopped together with its campaign,
+    and is repeated when the campaign is resumed. An `incomplete` run is still running or was killed. Campaigns do not
+    count interrupted or incomplete runs.
     """
 
     VALID = "valid"
@@ -41,31 +42,39 @@ class Outcome(StrEnum):
         return Verdict(self.value) if self.conclusive else Verdict.UNKNOWN
 
 
-COUNTED = (Outcome.VALID, Outcome.INVALID, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.CRASH)
+FINISHED_OUTCOMES = (Outcome.VALID, Outcome.INVALID, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.CRASH)
 """The outcomes of finished runs, which a campaign counts."""
 
-CRASHES = ("crash", "out of time", "out of memory", "refused")
+CRASH_ENDINGS = ("crash", "out of time", "out of memory", "refused")
 """The values of `Row.ended` whose outcome is a crash."""
 
-RESULTS_LOST = "it exited as invalid, but left no results"
-RESULTS_UNREADABLE = "its results cannot be read"
-ROW_LOST = "it is invalid, but its row was not saved"
-KILLED_IN_CHECK = "it was killed while its history was being checked"
-_MAY_HIDE_FAILURE = (RESULTS_LOST, RESULTS_UNREADABLE, ROW_LOST, KILLED_IN_CHECK)
-"""What the reason of a crash says if the run may have found a violation."""
+_LEGACY_LOST_VIOLATION_PHRASES = (
+    "it exited as invalid, but left no results",
+    "its results cannot be read",
+    "it is invalid, but its row was not saved",
+    "it was killed while its history was being checked",
+)
+"""Frozen: rows written before `Row.may_have_lost_violation` existed record it only as one of these phrases in `reason`.
 
-SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
+Changing a phrase would change how stored runs are judged.
+"""
+
+OUTCOMES_BY_SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
 """Worst first."""
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """One run. `run` is its directory relative to the store; `began` is in seconds since the epoch.
+    """The summary of one run.
 
-    `ended` says how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory` or `refused`.
-    `faults` counts the proven faults of each kind. `keeps` says which files are left: `all`, `results` or `row`.
-    `signatures` are those of all violations, the first of which is `signature`. `legacy_signatures` has one for each
-    failed check, unless an earlier release made the run. An invalid run `is_fully_checked` if it would be valid without
-    these violations. `system_version` is that of the system under test, if it has one of its own.
+    - `run` is the run's directory relative to the store, and `began` is in seconds since the epoch.
+    - `ended` is how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory` or `refused`.
+    - `signatures` are the signatures of all violations, and `signature` is the first of them.
+    - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
+    - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
+    - `system_version` is the version of the system under test, if it has its own.
+    - `faults` counts the proven faults of each kind.
+    - `keeps` says which files remain after pruning: `all`, `results` or `row`.
+    - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     """
 
     run: RunPath
@@ -93,28 +102,34 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     statistics: Statistics | None = None
     keeps: str = "all"
     spellings: Spellings = Spellings()
+    may_have_lost_violation: bool | None = None
 
     @property
     def failures(self) -> Sequence[Signature | None]:
-        """The signatures of all that failed, the first one first; None for a failure without one."""
+        """The signatures of all violations in order, with None for a violation that has no signature."""
         if self.verdict is not Outcome.INVALID:
             return ()
         return self.signatures or (self.signature,)
 
     @property
     def may_hide_failure(self) -> bool:
-        return self.verdict is Outcome.CRASH and any(text in self.reason for text in _MAY_HIDE_FAILURE)
+        """Whether the run crashed, and may have found a violation that was lost with its results."""
+        if self.verdict is not Outcome.CRASH:
+            return False
+        if self.may_have_lost_violation is None:
+            return any(phrase in self.reason for phrase in _LEGACY_LOST_VIOLATION_PHRASES)
+        return self.may_have_lost_violation
 
     @property
     def cell_and_seed(self) -> tuple[Cell, int | None]:
-        """Return what two runs of the same test have in common."""
+        """The key that identifies repeated runs of the same test."""
         return self.cell, self.seed
 
 
-def counts_of(rows: Iterable[Row]) -> dict[str, int]:
+def count_outcomes(rows: Iterable[Row]) -> dict[str, int]:
     """Return the number of rows for each outcome that is counted, zeros included."""
-    counts = dict.fromkeys((outcome.value for outcome in COUNTED), 0)
+    counts = dict.fromkeys((outcome.value for outcome in FINISHED_OUTCOMES), 0)
     for row in rows:
-        if row.verdict in COUNTED:
+        if row.verdict in FINISHED_OUTCOMES:
             counts[row.verdict] += 1
     return counts

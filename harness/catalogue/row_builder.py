@@ -1,7 +1,7 @@
-"""Build a run's row from the files in its directory, and check those files against each other.
+"""Build the row of a run from the files in its directory, and check those files against each other.
 
-A row is a claim and `results.json` is its evidence. Where both exist, the signature and the proven faults come from the
-results, and any other difference is a problem: such a row proves nothing.
+`results.json` is authoritative and `row.json` is derived from it. If both exist, the signatures and the proven faults
+are taken from the results. Any other difference is reported as a problem, and the row is not trusted.
 """
 
 from __future__ import annotations
@@ -13,14 +13,10 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.catalogue.cells import Cell, cell_of_command
+from splitbrain.harness.catalogue.cells import Cell, parse_run_command
 from splitbrain.harness.catalogue.row import (
-    COUNTED,
-    CRASHES,
-    KILLED_IN_CHECK,
-    RESULTS_LOST,
-    RESULTS_UNREADABLE,
-    ROW_LOST,
+    CRASH_ENDINGS,
+    FINISHED_OUTCOMES,
     Outcome,
     Row,
 )
@@ -39,23 +35,37 @@ from splitbrain.harness.run.check_state import CheckState
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
 from splitbrain.harness.untrusted_files import Absent, BadRecord
 
+RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
+_RESULTS_UNREADABLE = "its results cannot be read"
+_ROW_LOST = "it is invalid, but its row was not saved"
+_KILLED_IN_CHECK = (
+    "it was killed while its history was being checked; "
+    "if the history has no violation, delete the run and resume the campaign"
+)
+
+
+class LostViolationError(EnvironmentFailure):
+    """The row of a run that found a violation, or may have found one, could not be saved."""
+
 
 class ProcessExit(msgspec.Struct, frozen=True):
     """How the process of a run ended, and the last line that it printed.
 
-    `ended` is `ended` if there are results; otherwise `crash`, `refused` (bad arguments), `out of time`,
-    `out of memory` or `interrupted`.
+    `ended` is `ended` if there are results, and otherwise `crash`, `refused` (bad arguments), `out of time`, `out of
+    memory` or `interrupted`. `may_have_lost_violation` is set if the executor has evidence of a violation that the
+    run's directory may not show.
     """
 
     ended: str
     seconds: float
     last_line: str = ""
+    may_have_lost_violation: bool = False
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The files of one run, as read. `problem` says what is missing or contradictory.
+    """The parsed files of one run. `problem` describes a file that is missing or contradicts another.
 
-    Without a row and without a problem, the run is still under way or was killed.
+    A record with neither a row nor a problem belongs to a run that is still in progress or was killed.
     """
 
     run: Path
@@ -65,92 +75,98 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def finished(self) -> bool:
-        return self.row is not None and self.row.verdict in COUNTED
+        return self.row is not None and self.row.verdict in FINISHED_OUTCOMES
 
     @property
     def job(self) -> str:
-        return job_and_attempt(self.run.name)[0]
+        return parse_run_name(self.run.name)[0]
 
 
-# -- from a process that ended
+# -- rows of runs whose process has ended
 
 
-def row_of_exit(store: Path, run: Path, assignment: Assignment, end: ProcessExit) -> Row:
-    """Return the row of a run whose process has just ended. Saving it in the run's directory makes it final.
+def record_exit(store: Path, run: Path, assignment: Assignment, process_exit: ProcessExit) -> Row:
+    """Build, save and return the row of a run whose process has just ended. Saving the row makes the outcome final.
 
-    A run without results that may have found a violation is a crash however it ended, so it is never repeated.
+    A run that has no results but may have found a violation is recorded as a crash however it ended, so that a resumed
+    campaign never repeats it.
     """
-    facts = read_facts(run) if end.ended == "ended" else None
+    facts = read_facts(run) if process_exit.ended == "ended" else None
     if facts is not None:
-        row = _row_of_facts(store, run, assignment, facts, end.seconds)
-    elif end.ended == "ended":
-        row = _row(store, run, assignment, Outcome.CRASH, "crash", RESULTS_UNREADABLE, end.seconds)
-    elif (reason := _possible_violation(run)) is not None:
-        ended = end.ended if end.ended in CRASHES else "crash"
-        row = _row(store, run, assignment, Outcome.CRASH, ended, reason, end.seconds)
+        row = _build_row_from_results(store, run, assignment, facts, process_exit.seconds)
+    elif reason := _RESULTS_UNREADABLE if process_exit.ended == "ended" else _explain_possible_violation(run):
+        ended = process_exit.ended if process_exit.ended in CRASH_ENDINGS else "crash"
+        row = _build_row(store, run, assignment, Outcome.CRASH, ended, reason, process_exit.seconds)
+        row = msgspec.structs.replace(row, may_have_lost_violation=True)
     else:
-        outcome = Outcome.INTERRUPTED if end.ended == "interrupted" else Outcome.CRASH
-        row = _row(store, run, assignment, outcome, end.ended, f"{end.ended}: {end.last_line}", end.seconds)
+        outcome = Outcome.INTERRUPTED if process_exit.ended == "interrupted" else Outcome.CRASH
+        reason = f"{process_exit.ended}: {process_exit.last_line}"
+        row = _build_row(store, run, assignment, outcome, process_exit.ended, reason, process_exit.seconds)
+        row = msgspec.structs.replace(row, may_have_lost_violation=process_exit.may_have_lost_violation)
     _save_row(run, row)
     return row
 
 
-def row_of_killed(store: Path, run: Path, assignment: Assignment) -> Row:
-    """Return and save the row of a run that was under way when its campaign was killed.
+def recover_killed_run(store: Path, run: Path, assignment: Assignment) -> Row:
+    """Build, save and return the row of a run that was in progress when its campaign was killed.
 
-    It counts if it has results, or if it may have found a violation. Otherwise it is marked as interrupted.
+    The run counts as finished if it has results or may have found a violation. Otherwise it is marked as interrupted.
     """
     facts = read_facts(run)
     if facts is None:
-        return row_of_exit(store, run, assignment, ProcessExit("interrupted", 0.0, "its campaign was killed"))
-    row = _row_of_facts(store, run, assignment, facts, _modified(run / RESULTS) - assignment.began)
+        return record_exit(store, run, assignment, ProcessExit("interrupted", 0.0, "its campaign was killed"))
+    row = _build_row_from_results(store, run, assignment, facts, _read_mtime(run / RESULTS) - assignment.began)
     _save_row(run, row)
     return row
 
 
-def _possible_violation(run: Path) -> str | None:
+def _explain_possible_violation(run: Path) -> str | None:
     """Return why a run without readable results may have found a violation; None if it cannot have."""
     state = check_state.read(run)
     if state is CheckState.VIOLATION:
-        return f"{RESULTS_LOST}; is the disk full?"
+        return RESULTS_LOST
     if os.path.lexists(run / RESULTS):
-        return RESULTS_UNREADABLE
+        return _RESULTS_UNREADABLE
     if state is CheckState.CHECKING:
-        return f"{KILLED_IN_CHECK}; if that has no violation, delete the run and resume the campaign"
+        return _KILLED_IN_CHECK
     return None
 
 
 def _save_row(run: Path, row: Row) -> None:
-    """Save the row durably. Raises `EnvironmentFailure`, whose message is all that a remote worker can return."""
+    """Save the row durably. Raises `EnvironmentFailure` if that fails.
+
+    The error is a `LostViolationError` if the run may have found a violation, because the exception is all that a
+    campaign learns of such a run on a remote worker.
+    """
     try:
         save(run / "row.json", row)
     except EnvironmentFailure as failure:
         if row.verdict is Outcome.INVALID:
-            raise EnvironmentFailure(f"{row.run}: {ROW_LOST}: {failure}") from failure
+            raise LostViolationError(f"{row.run}: {_ROW_LOST}: {failure}") from failure
         if row.may_hide_failure:
-            raise EnvironmentFailure(f"{row.run}: {row.reason} ({failure})") from failure
+            raise LostViolationError(f"{row.run}: {row.reason} ({failure})") from failure
         raise
     sync(run / "row.json", run)
     check_state.release(run)
 
 
-# -- from a directory
+# -- reading stored runs
 
 
-def row_of_directory(store: Path, run: Path) -> Row | None:
-    """Return the row of the run in a directory, whether of a campaign or not; None if there is no run.
+def read_run_row(store: Path, run: Path) -> Row | None:
+    """Return the row of the standalone or campaign run in a directory, or None if the directory holds no run.
 
-    The row of a run whose files are unreadable or contradictory is unknown.
+    If the run's files are unreadable or contradict each other, the row's verdict is unknown.
     """
     record = read_record(run)
     if record.assignment is None:
-        return _row_of_single_run(store, run)
-    row = record.row or _incomplete(store, run, record.assignment)
-    return row if record.problem is None else _unreadable(row, record.problem)
+        return _read_standalone_row(store, run)
+    row = record.row or _build_unfinished_row(store, run, record.assignment)
+    return row if record.problem is None else _mark_unknown(row, record.problem)
 
 
 def read_record(run: Path) -> RunRecord:
-    """Return what the files of a campaign's run say, checked against each other."""
+    """Read the files of a campaign run, and check them against each other."""
     if run.is_symlink():
         return RunRecord(run=run, problem="a symbolic link")
     try:
@@ -163,17 +179,21 @@ def read_record(run: Path) -> RunRecord:
         return RunRecord(run=run, assignment=assignment)
     except BadRecord as error:
         return RunRecord(run=run, assignment=assignment, problem=f"row.json: {error.reason}")
-    results, unreadable = _load_results(run)
-    problem = _mismatch(row, assignment) or _impossible(row) or (_contradiction(row, results) if results else None)
+    results, unreadable = _try_load_results(run)
+    problem = (
+        _compare_with_assignment(row, assignment)
+        or _find_inconsistency(row)
+        or (_compare_with_results(row, results) if results else None)
+    )
     if problem is None and unreadable is not None and row.ended == "ended":
         problem = f"results.json: {unreadable}"
     if results is not None and problem is None:
-        row = msgspec.structs.replace(row, faults=results.proven_faults(), **_signatures(results))
+        row = msgspec.structs.replace(row, faults=results.proven_faults(), **_extract_baseline_fields(results))
     return RunRecord(run=run, assignment=assignment, row=row, problem=problem)
 
 
-def missing_file(record: RunRecord) -> str | None:
-    """Return which file a row says was kept and is not there."""
+def find_missing_file(record: RunRecord) -> str | None:
+    """Describe a file that the row claims was kept but that is missing or truncated. Return None if all are intact."""
     row = record.row
     if row is None or row.ended != "ended" or row.keeps == "row":
         return None
@@ -184,20 +204,20 @@ def missing_file(record: RunRecord) -> str | None:
     return None
 
 
-_ATTEMPT = r"(?s)(?P<job>.+?)(?:\.(?P<attempt>[1-9][0-9]{0,4}))?"
+_RUN_NAME_PATTERN = r"(?s)(?P<job>.+?)(?:\.(?P<attempt>[1-9][0-9]{0,4}))?"
 
 
-def job_and_attempt(name: str) -> tuple[str, int]:
+def parse_run_name(name: str) -> tuple[str, int]:
     """Return the job and the number of the attempt from a directory's name: `003-17.2` is the second attempt."""
-    match = re.fullmatch(_ATTEMPT, name)
+    match = re.fullmatch(_RUN_NAME_PATTERN, name)
     assert match is not None, name
     return match["job"], int(match["attempt"] or 1)
 
 
-# -- rows
+# -- building rows
 
 
-def _row(
+def _build_row(
     store: Path, run: Path, assignment: Assignment, verdict: Outcome, ended: str, reason: str, seconds: float
 ) -> Row:
     return Row(
@@ -212,15 +232,16 @@ def _row(
         began=assignment.began,
         seconds=seconds,
         version=assignment.version,
+        may_have_lost_violation=False,
     )
 
 
-def _row_of_facts(store: Path, run: Path, assignment: Assignment, facts: Facts, seconds: float) -> Row:
+def _build_row_from_results(store: Path, run: Path, assignment: Assignment, facts: Facts, seconds: float) -> Row:
     results = facts.results
     outcome, ended = results.ending
     return msgspec.structs.replace(
-        _row(store, run, assignment, outcome, ended, results.reason, round(max(seconds, 0.0), 3)),
-        **_signatures(results),
+        _build_row(store, run, assignment, outcome, ended, results.reason, round(max(seconds, 0.0), 3)),
+        **_extract_baseline_fields(results),
         version=results.version,
         system_version=results.system_version,
         command=results.command,
@@ -233,7 +254,7 @@ def _row_of_facts(store: Path, run: Path, assignment: Assignment, facts: Facts, 
     )
 
 
-def _signatures(results: SavedResults) -> dict[str, Any]:
+def _extract_baseline_fields(results: SavedResults) -> dict[str, Any]:
     """Return the fields of a row that a baseline is compared with."""
     signatures = results.signatures
     return {
@@ -245,55 +266,59 @@ def _signatures(results: SavedResults) -> dict[str, Any]:
     }
 
 
-def _row_of_single_run(store: Path, run: Path) -> Row | None:
-    """Return the row of a run made by `splitbrain run`."""
+def _read_standalone_row(store: Path, run: Path) -> Row | None:
+    """Return the row of a run that `splitbrain run` made outside a campaign, or None if there is no run."""
     if not (run / DEFINITION).exists():
         return None
-    began = _modified(run / DEFINITION)
+    began = _read_mtime(run / DEFINITION)
     facts = read_facts(run)
-    placed = cell_of_command(facts.results.command) if facts is not None else None
-    saved = read_test(run)
-    cell, seed = placed or (Cell(env=saved.environment, mutant=saved.mutant), saved.seed)
-    alone = Assignment(campaign="", job="", cell=cell, seed=seed or 0, attempt=1, began=began, version=saved.version)
+    cell_and_seed = parse_run_command(facts.results.command) if facts is not None else None
+    test = read_test(run)
+    cell, seed = cell_and_seed or (Cell(env=test.environment, mutant=test.mutant), test.seed)
+    assignment = Assignment(
+        campaign="", job="", cell=cell, seed=seed or 0, attempt=1, began=began, version=test.version
+    )
     if facts is not None:
-        row = _row_of_facts(store, run, alone, facts, _modified(run / RESULTS) - began)
+        row = _build_row_from_results(store, run, assignment, facts, _read_mtime(run / RESULTS) - began)
         if (
             row.verdict is Outcome.VALID
             and (run / HISTORY).exists()
             and (problem := facts.results.find_truncated_file(run))
         ):
-            row = _unreadable(row, problem)
+            row = _mark_unknown(row, problem)
     else:
-        row = _incomplete(store, run, alone)
+        row = _build_unfinished_row(store, run, assignment)
         try:
             load_results(run)
         except Absent:
-            pass  # it has not ended
+            pass  # the run has not ended
         except BadRecord as error:
-            row = _unreadable(row, f"{RESULTS}: {error.reason}")
+            row = _mark_unknown(row, f"{RESULTS}: {error.reason}")
     return msgspec.structs.replace(row, campaign=None, job=None, seed=seed)
 
 
-def _incomplete(store: Path, run: Path, assignment: Assignment) -> Row:
+def _build_unfinished_row(store: Path, run: Path, assignment: Assignment) -> Row:
+    """Return the row of a run without results: interrupted if it left a marker file, otherwise incomplete."""
     if (run / INTERRUPTED).exists():
         reason = "a signal stopped it before it was checked"
-        return _row(store, run, assignment, Outcome.INTERRUPTED, "interrupted", reason, 0.0)
-    return _row(store, run, assignment, Outcome.INCOMPLETE, "", "it has not ended yet, or was killed", 0.0)
+        return _build_row(store, run, assignment, Outcome.INTERRUPTED, "interrupted", reason, 0.0)
+    return _build_row(store, run, assignment, Outcome.INCOMPLETE, "", "it has not ended yet, or was killed", 0.0)
 
 
-def _unreadable(row: Row, problem: str) -> Row:
+def _mark_unknown(row: Row, problem: str) -> Row:
+    """Return the row with the verdict unknown and `problem` as its reason."""
     return msgspec.structs.replace(row, verdict=Outcome.UNKNOWN, ended="ended", reason=problem, signature=None)
 
 
-def _modified(path: Path) -> float:
+def _read_mtime(path: Path) -> float:
     return path.stat().st_mtime
 
 
-# -- problems
+# -- consistency checks
 
 
-def _load_results(run: Path) -> tuple[SavedResults | None, str | None]:
-    """Return the results, or why an existing file has none."""
+def _try_load_results(run: Path) -> tuple[SavedResults | None, str | None]:
+    """Return (results, None), (None, error) if the file is unusable, or (None, None) if there is no file."""
     try:
         results = load_results(run)
     except Absent:
@@ -303,17 +328,17 @@ def _load_results(run: Path) -> tuple[SavedResults | None, str | None]:
     return (results, None) if results.contradiction is None else (None, results.contradiction)
 
 
-def _mismatch(row: Row, assignment: Assignment) -> str | None:
-    """Return what shows that the row belongs to another run."""
+def _compare_with_assignment(row: Row, assignment: Assignment) -> str | None:
+    """Return an error message if the row belongs to another run than `job.json` does."""
     for name in ("campaign", "job", "cell", "seed", "began"):
         if getattr(row, name) != getattr(assignment, name):
             return f"row.json belongs to another run: its {name} differs from job.json"
     return None
 
 
-def _impossible(row: Row) -> str | None:
-    """Return what no row can say."""
-    crashed, ended = row.ended in CRASHES, row.ended == "ended"
+def _find_inconsistency(row: Row) -> str | None:
+    """Return an error message if the fields of the row contradict each other."""
+    crashed, ended = row.ended in CRASH_ENDINGS, row.ended == "ended"
     if row.verdict is Outcome.INCOMPLETE or (row.verdict is Outcome.CRASH) != crashed:
         return f"row.json contradicts itself: verdict {row.verdict}, ended {row.ended or 'never'}"
     if row.verdict.conclusive and not ended:
@@ -325,12 +350,12 @@ def _impossible(row: Row) -> str | None:
     return None
 
 
-def _contradiction(row: Row, results: SavedResults) -> str | None:
-    """Return where the row differs from what its results imply."""
+def _compare_with_results(row: Row, results: SavedResults) -> str | None:
+    """Return an error message if the row differs from the results that it was derived from."""
     outcome, ended = results.ending
     if row.verdict is not outcome:
         return f"row.json says {row.verdict}, results.json {outcome}"
-    claimed = {
+    pairs = {
         "ended": (row.ended, ended),
         "reason": (row.reason, results.reason),
         "seed": (row.seed, results.seed if results.seed is not None else row.seed),
@@ -338,5 +363,5 @@ def _contradiction(row: Row, results: SavedResults) -> str | None:
         "operations": (row.operations, results.operations),
         "leader_changes": (row.leader_changes, results.leader_changes),
     }
-    differing = next((name for name, (claim, fact) in claimed.items() if claim != fact), None)
+    differing = next((name for name, (in_row, in_results) in pairs.items() if in_row != in_results), None)
     return None if differing is None else f"row.json and results.json differ in {differing}"

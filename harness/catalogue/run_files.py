@@ -1,6 +1,7 @@
-"""The files that a campaign writes into the directory of each of its runs: `job.json` and `row.json`.
+"""Load the files that a campaign writes into each run's directory: `job.json` and `row.json`.
 
-What reads runs needs no more than this of campaigns, and so does without the plans, which take long to import.
+This module is separate from `campaign` so that code that only reads runs does not import the plan models, which are
+slow to import.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import msgspec
 
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.legacy_names import is_first, renamed_cell, renamed_text
+from splitbrain.harness.catalogue.legacy_names import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.test import MAX_SEED
 from splitbrain.harness.untrusted_files import WORD, Count, Moment
@@ -38,8 +39,12 @@ def load_assignment(run: Path) -> Assignment:
     """Return the content of `job.json`. Raises `BadRecord`."""
     path = run / "job.json"
     content = untrusted_files.read(path)
-    found = untrusted_files.decode(path, content, Assignment)
-    return msgspec.structs.replace(found, cell=renamed_cell(found.cell)) if is_first(content) else found
+    assignment = untrusted_files.decode(path, content, Assignment)
+    return (
+        msgspec.structs.replace(assignment, cell=upgrade_cell(assignment.cell))
+        if is_legacy_record(content)
+        else assignment
+    )
 
 
 def load_row(run: Path) -> Row:
@@ -47,6 +52,6 @@ def load_row(run: Path) -> Row:
     path = run / "row.json"
     content = untrusted_files.read(path)
     row = msgspec.structs.replace(untrusted_files.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")
-    if not is_first(content):
+    if not is_legacy_record(content):
         return row
-    return msgspec.structs.replace(row, cell=renamed_cell(row.cell), command=renamed_text(row.command))
+    return msgspec.structs.replace(row, cell=upgrade_cell(row.cell), command=upgrade_text(row.command))

@@ -20,7 +20,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.checkers.stats import FaultPeriod, Statistics, statistics
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.legacy_names import OLD, TODAY, renamed_text
+from splitbrain.harness.catalogue.legacy_names import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.catalogue.row import Outcome
 from splitbrain.harness.environments.base import Node, Origin, Pair
@@ -240,7 +240,7 @@ def read_results(directory: Path) -> SavedResults | None:
 def load_results(directory: Path) -> SavedResults:
     """Return `results.json`. Raises `BadRecord`."""
     results = untrusted_files.load(directory / RESULTS, SavedResults)
-    command = renamed_text(results.command)
+    command = upgrade_text(results.command)
     if command == results.command or _read_test_as_saved(directory).system:
         return results
     return msgspec.structs.replace(results, command=command)
@@ -249,7 +249,11 @@ def load_results(directory: Path) -> SavedResults:
 def read_test(directory: Path) -> SavedTest:
     """Return `test.json`; an empty one if it is absent or invalid."""
     test = _read_test_as_saved(directory)
-    return msgspec.structs.replace(test, workload=TODAY) if test.workload == OLD and not test.system else test
+    return (
+        msgspec.structs.replace(test, workload=CURRENT_WORKLOAD)
+        if test.workload == LEGACY_WORKLOAD and not test.system
+        else test
+    )
 
 
 def _read_test_as_saved(directory: Path) -> SavedTest:

@@ -106,9 +106,9 @@ def campaign_command(
         maker = _engine(engine, scheduler, wanted, terminal)
         _prune(campaign.store, wanted, terminal, campaign)
     else:
-        from splitbrain.harness.campaign.load_plan import load
+        from splitbrain.harness.campaign.load_plan import load_plan
 
-        wanted = load(plan, options)
+        wanted = load_plan(plan, options)
         if dry_run:
             _print_dry_run(wanted, store, part, terminal)
             return
@@ -152,10 +152,10 @@ def _judge(given: GateOptions, wanted: bool, options: dict[str, Any], terminal: 
 
 def _prune(store: Path, plan: Plan, terminal: Terminal, own: CampaignDirectory | None = None) -> None:
     """Keep the store within the plan's budget. The campaign's `own` directory stays, even if another one is newer."""
-    from splitbrain.harness.campaign.prune import prune
+    from splitbrain.harness.campaign.prune import prune_store
 
     def step() -> None:
-        pruned = prune(store, plan.store, time.time(), terminal.say, spared=own.path if own else None)
+        pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=own.path if own else None)
         if pruned.removed or pruned.reduced or not pruned.within_budget:
             terminal.say(f"pruned {store}: {pruned}")
 
@@ -164,9 +164,9 @@ def _prune(store: Path, plan: Plan, terminal: Terminal, own: CampaignDirectory |
 
 
 def _created(store: Path, plan: Plan, part: tuple[int, int]) -> tuple[CampaignDirectory, Definition]:
-    from splitbrain.harness.campaign.create import create
+    from splitbrain.harness.campaign.create import create_campaign
 
-    campaign = create(store, plan, part)
+    campaign = create_campaign(store, plan, part)
     with _started(campaign):
         return campaign, campaign.definition()
 
@@ -179,23 +179,23 @@ def _resumed(
 ) -> tuple[CampaignDirectory, Definition, Plan]:
     """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all."""
     from splitbrain.harness.campaign.create import require_unchanged
-    from splitbrain.harness.campaign.find import find, find_to_resume, require_resumable
-    from splitbrain.harness.campaign.load_plan import laid_over, load
+    from splitbrain.harness.campaign.find import find_campaign, find_campaign_to_resume, require_resumable
+    from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
 
     if path is not None and not path.is_file():
-        campaign = find(store, str(path))
+        campaign = find_campaign(store, str(path))
         definition = campaign.definition()
-        plan = load(None, laid_over(definition.plan, options))
+        plan = load_plan(None, apply_overrides(definition.plan, options))
     else:
         recorded = path is None and "seeds" not in options
-        given = None if recorded else load(path, options)
+        given = None if recorded else load_plan(path, options)
         name = given.name if given else options.get("name")
-        campaign = find_to_resume(store, name, None if recorded else part, time.time())
+        campaign = find_campaign_to_resume(store, name, None if recorded else part, time.time())
         definition = campaign.definition()
-        plan = given or load(None, laid_over(definition.plan, options))
+        plan = given or load_plan(None, apply_overrides(definition.plan, options))
     require_unchanged(definition, plan)
     require_resumable(campaign)
-    named = plan if path is not None and path.is_file() else load(None, {"seeds": {"count": 1}, **options})
+    named = plan if path is not None and path.is_file() else load_plan(None, {"seeds": {"count": 1}, **options})
     _require_named_code(definition, named)
     return campaign, definition, plan
 
@@ -207,7 +207,7 @@ def _require_named_code(definition: Definition, named: Plan) -> None:
     asked = {name for axis in (named.axes.system, named.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
     if any(shlex.split(flag)[1] not in asked for flag in flags):
-        missing = " ".join(definition.own_code() or sorted(flags))
+        missing = " ".join(definition.user_code_options() or sorted(flags))
         raise UsageError(f"--resume: the campaign runs code of its own: if you trust that, add {missing}")
 
 
@@ -215,7 +215,7 @@ def _engine(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) ->
     if name == "pool":
         from splitbrain.harness.campaign.pool import run_all
 
-        return lambda tasks: run_all(tasks, plan.at_a_time)
+        return lambda tasks: run_all(tasks, plan.parallelism)
     if name != "dask":
         raise UsageError(f"--engine {name}: unknown engine; choose pool or dask")
     if plan.hosts is not None:
@@ -228,7 +228,7 @@ def _engine(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) ->
         raise UsageError(f"--engine dask: {missing_package(error) or error}") from error
 
     terminal.say(f"connecting to the scheduler at {scheduler}")
-    return connect(scheduler, whole=plan.keep.valid != "failures")
+    return connect(scheduler, keep_all_files=plan.keep.valid != "failures")
 
 
 @contextmanager
@@ -253,12 +253,12 @@ def _conduct(
     terminal: Terminal,
 ) -> Summary:
     """Run the campaign and return its summary."""
-    from splitbrain.harness.campaign.baseline import EMPTY
+    from splitbrain.harness.campaign.baseline import EMPTY_BASELINE
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
     from splitbrain.harness.campaign.shrinking import shrink_failures
     from splitbrain.harness.commands.console.progress import CampaignProgress
-    from splitbrain.harness.report.campaign_summary import write_morning_report
+    from splitbrain.harness.report.campaign_summary import write_campaign_reports
 
     with campaign.locked(), CampaignProgress(campaign.name) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
@@ -266,9 +266,9 @@ def _conduct(
             hook = FailureHook(campaign.store, on_failure)
             summary = CampaignRunner(campaign, plan, executor, progress, hook).run()
             if summary.counts["invalid"] and plan.shrink.budget_s and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
-                accepted = judge.accepted if judge else EMPTY
+                accepted = judge.accepted if judge else EMPTY_BASELINE
                 terminal.best_effort("shrinking", lambda: shrink_failures(campaign, plan, accepted, progress.say))
-            terminal.best_effort("the morning report", lambda: write_morning_report(campaign))
+            terminal.best_effort("the morning report", lambda: write_campaign_reports(campaign))
         except (KeyboardInterrupt, Interrupted, EnvironmentFailure) as end:
             if isinstance(end, EnvironmentFailure) and not any(campaign.runs()):
                 raise
@@ -281,15 +281,15 @@ def _conduct(
 
 def _finish(campaign: CampaignDirectory, summary: Summary, judge: Judge | None, gate: Gate, terminal: Terminal) -> int:
     """Print the summary, and the decision if there is to be one. Return the exit code."""
-    from splitbrain.harness.report.campaign_text import render, sentence
+    from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
 
     made = judge.decide(campaign, gate) if judge is not None else None
     if terminal.json:
         decision = {} if made is None else {"gate": made.decision}
         terminal.document({**msgspec.to_builtins(summary), **decision})
     else:
-        terminal.lines(render(summary))
-        terminal.verdict(summary.verdict, sentence(summary))
+        terminal.lines(render_summary(summary))
+        terminal.verdict(summary.verdict, format_verdict_line(summary))
     if judge is None or made is None:
         return summary.verdict.exit_code
     if not terminal.json:
@@ -305,9 +305,9 @@ def _print_schema() -> None:
 
 
 def _print_dry_run(plan: Plan, store: Path, part: tuple[int, int], terminal: Terminal) -> None:
-    from splitbrain.harness.campaign.create import estimate
+    from splitbrain.harness.campaign.create import estimate_campaign
 
-    expected = estimate(plan, store, part)
+    expected = estimate_campaign(plan, store, part)
     if terminal.json:
         terminal.document(expected)
     else:

@@ -28,15 +28,15 @@ def compare_command(
 
     Exits with 1 if there is a new failure, 2 if either campaign lacks runs or has not ended.
     """
-    from splitbrain.harness.campaign.audit import audit
-    from splitbrain.harness.campaign.compare import compare
-    from splitbrain.harness.campaign.find import find
-    from splitbrain.harness.report.markdown import comparison_report
+    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.compare import compare_campaigns
+    from splitbrain.harness.campaign.find import find_campaign
+    from splitbrain.harness.report.markdown import render_comparison
 
-    first, second = find(store, before), find(store, after)
+    first, second = find_campaign(store, before), find_campaign(store, after)
     terminal = Terminal(json)
-    old, new = audit(first), audit(second)
-    comparison = compare(old.rows, new.rows)
+    old, new = audit_campaign(first), audit_campaign(second)
+    comparison = compare_campaigns(old.rows, new.rows)
     missing = [f"{campaign.name}: {line}" for campaign, found in ((first, old), (second, new)) for line in _gaps(found)]
     for line in missing:
         terminal.say(f"missing: {short(line)}")
@@ -44,7 +44,7 @@ def compare_command(
         campaigns = {"before": str(first.path), "after": str(second.path)}
         terminal.document({**campaigns, **msgspec.to_builtins(comparison), "missing": missing})
     else:
-        terminal.lines(comparison_report(first.name, second.name, comparison).splitlines())
+        terminal.lines(render_comparison(first.name, second.name, comparison).splitlines())
     if comparison.new:
         raise Exit(exit_codes.INVALID)
     raise Exit(exit_codes.UNKNOWN if missing else exit_codes.VALID)

@@ -17,7 +17,11 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.exported_history import choose_history
-from splitbrain.harness.report.regression_test import recorded, recorded_transactions, simulated
+from splitbrain.harness.report.regression_test import (
+    render_recorded_test,
+    render_simulated_test,
+    render_transactions_test,
+)
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validate_test, with_code
@@ -39,7 +43,7 @@ def export_command(
     definition = with_code(validate_test(artefact.definition), artefact.definition.system, workload)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     if artefact.definition.environment == SimEnvironment.name:
-        text = simulated(artefact)
+        text = render_simulated_test(artefact)
     else:
         text = _of_history(artefact, path if path.is_dir() else path.parent)
     Terminal().lines([write_test(pytest, text)])
@@ -76,7 +80,7 @@ def _of_history(artefact: Artefact, run: Path) -> str:
     budget = Budget(seconds=test.check_limit_s)
     result = test.new_workload().check(recorded_history, budget)
     if result.isolation is not None and result.anomaly is not None:
-        return recorded_transactions(artefact, recorded_history, result.isolation)
+        return render_transactions_test(artefact, recorded_history, result.isolation)
     if result.violation is None:
         failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
         raise UsageError(f"{run}: its history is {result.verdict}, so it has no failing window{failed}")
@@ -84,4 +88,4 @@ def _of_history(artefact: Artefact, run: Path) -> str:
     if exported is None:
         hint = f"write a test that passes {history} to your workload's `check`"
         raise UsageError(f"{run}: its history was rejected by a custom model, which a test cannot import; {hint}")
-    return recorded(artefact, exported)
+    return render_recorded_test(artefact, exported)

@@ -28,13 +28,13 @@ def gate_command(
     A name or a plan stands for its newest campaign, which must have tested what the plan says. To judge a campaign as
     soon as it has run, use `splitbrain campaign --gate`.
     """
-    from splitbrain.harness.campaign.find import find_to_judge
+    from splitbrain.harness.campaign.find import find_campaign_for_gate
 
     options = GateOptions(**given)
     terminal = Terminal(json)
     judge = Judge(options, terminal)
     judge.remove_reports()
-    found, gate = find_to_judge(store, campaign, options.settings, time.time())
+    found, gate = find_campaign_for_gate(store, campaign, options.settings, time.time())
     made = judge.decide(found, gate)
     if json:
         terminal.document({"campaign": str(found.path), **msgspec.to_builtins(made.decision)})

@@ -97,7 +97,9 @@ class Judge:
         self._terminal = terminal
         self._reports = _parse_reports(options.report)
         _require_writable(options.write_baseline, options.to)
-        self.accepted = baseline.read(options.baseline) if options.baseline is not None else baseline.EMPTY
+        self.accepted = (
+            baseline.read_baseline(options.baseline) if options.baseline is not None else baseline.EMPTY_BASELINE
+        )
 
     def remove_reports(self) -> None:
         """Remove earlier reports of the kinds that it is to write. If it never decides, they would pass for its own."""
@@ -109,11 +111,11 @@ class Judge:
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> Judgement:
         """Return the decision on the campaign by these settings."""
-        from splitbrain.harness.campaign.audit import audit
-        from splitbrain.harness.campaign.gate import decide
+        from splitbrain.harness.campaign.audit import audit_campaign
+        from splitbrain.harness.campaign.gate import evaluate_gate
 
-        records = audit(campaign)
-        decision = decide(records.rows, gate, self.accepted, records.planned)
+        records = audit_campaign(campaign)
+        decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
         notices = [*self._notices(campaign), *decision.notices]
         for notice in notices:
             self._terminal.say(notice)
@@ -150,7 +152,7 @@ class Judge:
         from splitbrain.harness.campaign import baseline
 
         if (path := self._options.write_baseline) is not None:
-            accepted = baseline.write(path, rows, self.accepted)
+            accepted = baseline.write_baseline(path, rows, self.accepted)
             for entry in accepted.failures:
                 if entry not in self.accepted.failures:
                     self._terminal.say(f"now accepted: {entry}")
@@ -177,15 +179,15 @@ class Judge:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
         from splitbrain.harness.report import failure_examples, github, markdown
 
-        path = github.summary_file(os.environ)
+        path = github.find_summary_file(os.environ)
         if path is None:
             return
-        self._terminal.runner_commands(github.error_commands(made.decision))
-        windows = failure_examples.windows(made.campaign.store, made.decision.failures)
-        report = markdown.gate_report(made.campaign.name, made.decision, windows, self._options.artefact)
+        self._terminal.runner_commands(github.render_annotations(made.decision))
+        windows = failure_examples.explain_failures(made.campaign.store, made.decision.failures)
+        report = markdown.render_gate_report(made.campaign.name, made.decision, windows, self._options.artefact)
         try:
             with path.open("a", encoding="utf-8") as file:
-                file.write(github.step_summary(report))
+                file.write(github.truncate_step_summary(report))
         except OSError as error:  # the decision stands all the same
             self._terminal.error(f"GITHUB_STEP_SUMMARY {path} cannot be written: {error.strerror}")
 
@@ -193,9 +195,9 @@ class Judge:
 def print_decision(made: Judgement, terminal: Terminal) -> None:
     """Print the failures, the findings, and last the decision in one line."""
     from splitbrain.harness.report.campaign_text import render_gate
-    from splitbrain.harness.report.shrink_text import shrunk_by_run
+    from splitbrain.harness.report.shrink_text import render_shrunk_runs
 
-    *lines, last = render_gate(made.campaign.name, made.decision, shrunk_by_run(made.campaign.store, made.rows))
+    *lines, last = render_gate(made.campaign.name, made.decision, render_shrunk_runs(made.campaign.store, made.rows))
     terminal.lines(lines)
     terminal.verdict(made.decision.verdict, last)
 
@@ -223,10 +225,12 @@ def _render(kind: str, made: Judgement, accepted: Baseline) -> str:
 
     name, decision = made.campaign.name, made.decision
     if kind == "junit":
-        return junit.render(
-            name, made.rows, decision, shrink_text.shrunk_by_run(made.campaign.store, made.rows), accepted
+        return junit.render_junit(
+            name, made.rows, decision, shrink_text.render_shrunk_runs(made.campaign.store, made.rows), accepted
         )
     if kind == "markdown":
-        return markdown.gate_report(name, decision, failure_examples.windows(made.campaign.store, decision.failures))
+        return markdown.render_gate_report(
+            name, decision, failure_examples.explain_failures(made.campaign.store, decision.failures)
+        )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"

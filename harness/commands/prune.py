@@ -23,20 +23,20 @@ def prune_command(
 
     A campaign whose plan has [store] does this by itself, before and after its runs.
     """
-    from splitbrain.harness.campaign.load_plan import load
-    from splitbrain.harness.campaign.prune import prune
+    from splitbrain.harness.campaign.load_plan import load_plan
+    from splitbrain.harness.campaign.prune import prune_store
 
     given = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
     for name, value in given.items():
         if not 0 < value < float("inf"):
             raise UsageError(f"--{name.replace('_', '-')} {value:g}: must be a number greater than 0")
-    budget = load(plan, {"seeds": {"count": 1}, "store": given}).store
+    budget = load_plan(plan, {"seeds": {"count": 1}, "store": given}).store
     if not budget.is_bounded:
         raise UsageError("no budget: give --days or --disk-mb, or a plan that has days or disk_mb in [store]")
     if not store.is_dir():
         raise UsageError(f"--store {store}: no such directory")
     terminal = Terminal(json)
-    pruned = prune(store, budget, time.time(), terminal.say, dry_run)
+    pruned = prune_store(store, budget, time.time(), terminal.say, dry_run)
     if json:
         terminal.document(pruned)
     else:

@@ -25,9 +25,9 @@ def isolation_of(path: Path, model: str) -> str | None:
     """Return the level by which the transactions of a recorded run were judged; None for anything else."""
     if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
         return None
-    from splitbrain.harness.catalogue.isolation import recorded_isolation
+    from splitbrain.harness.catalogue.isolation import read_isolation_level
 
-    return recorded_isolation(path)
+    return read_isolation_level(path)
 
 
 def workload_of(directory: Path, isolation: str | None = None) -> Workload | None:

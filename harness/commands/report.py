@@ -14,7 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
 
 if TYPE_CHECKING:
-    from splitbrain.harness.report.page.collect import FileMeaning
+    from splitbrain.harness.report.page.collect import CheckOptions
 
 STDOUT = Path("-")
 
@@ -43,7 +43,7 @@ def report_command(
 
     The report of a campaign has its failures, the verdicts by option, and what changed since the last one.
     """
-    from splitbrain.harness.report.page.collect import FileMeaning, history_file
+    from splitbrain.harness.report.page.collect import CheckOptions, find_history_file
 
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
@@ -52,11 +52,11 @@ def report_command(
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
     conventions = flags.conventions_of(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
-    meant = FileMeaning(conventions, model, init, isolation)
+    meant = CheckOptions(conventions, model, init, isolation)
     flags.require_level(isolation)
     if meant.flags and path is None:
         raise UsageError(f"{subject}: no such file, and {meant.flags[0]} is only for a history file")
-    if meant.flags and path is not None and history_file(path) is None:
+    if meant.flags and path is not None and find_history_file(path) is None:
         raise UsageError(f"{meant.flags[0]}: only for a history file, which {subject} is not; omit it or name the file")
     if path is None or (path / "campaign.json").exists():
         target = _write_campaign(store, subject, suffix, output)
@@ -68,43 +68,43 @@ def report_command(
         webbrowser.open(target.resolve().as_uri())
 
 
-def _write_run(path: Path, meant: FileMeaning, suffix: str, output: Path | None) -> Path:
+def _write_run(path: Path, meant: CheckOptions, suffix: str, output: Path | None) -> Path:
     """Write a page or an image of a run or a history, and return where."""
     from splitbrain.checkers import ModelError
-    from splitbrain.harness.report.page.collect import history_file, report
+    from splitbrain.harness.report.page.collect import build_report, find_history_file
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
-    if target.exists() and target.samefile(history_file(path) or path):
+    if target.exists() and target.samefile(find_history_file(path) or path):
         raise UsageError(f"{target} is the history itself; name another file with --output")
     try:
-        made = report(path, meant)
+        made = build_report(path, meant)
     except ModelError as error:
         raise UsageError(str(error)) from error
     if suffix == ".html":
-        write_page(target, made.page())
+        write_page(target, made.render_html())
     else:
         from splitbrain.harness.report.image import save_image
 
-        save_image(made.data, f"{made.story.verdict}: {made.story.sentence}", target)
+        save_image(made.data, f"{made.content.verdict}: {made.content.sentence}", target)
     return target
 
 
 def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) -> Path:
     """Write the page of a campaign, and return where. Raises `UsageError` if there is no such campaign."""
-    from splitbrain.harness.campaign.find import find
+    from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.catalogue import index as catalogue
-    from splitbrain.harness.report.campaign_history import look_back
-    from splitbrain.harness.report.campaign_page import campaign_page
+    from splitbrain.harness.report.campaign_history import load_campaign_history
+    from splitbrain.harness.report.campaign_page import render_campaign_page
 
     try:
-        campaign = find(store, name)
+        campaign = find_campaign(store, name)
     except UsageError:
         raise UsageError(f"{name}: no such run, file or campaign; `splitbrain runs` lists the runs") from None
     if suffix != ".html":
         raise UsageError(f"--{suffix[1:]}: only runs and histories have images; omit it for a campaign")
-    with catalogue.opened(campaign.store) as known:
+    with catalogue.open_catalogue(campaign.store) as known:
         known.refresh()
-        page = campaign_page(look_back(campaign, known))
+        page = render_campaign_page(load_campaign_history(campaign, known))
     target = output or campaign.page
     write_page(target, page)
     return target

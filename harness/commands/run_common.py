@@ -95,9 +95,11 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
 
 def write_page(directory: RunDirectory, terminal: Terminal) -> None:
     """Write the report page of a run. The results are already saved, so an error here is only reported."""
-    from splitbrain.harness.report.page.collect import report
+    from splitbrain.harness.report.page.collect import build_report
 
     try:
-        directory.page.write_text(report(directory.path).page(), encoding="utf-8", errors="backslashreplace")
+        directory.page.write_text(
+            build_report(directory.path).render_html(), encoding="utf-8", errors="backslashreplace"
+        )
     except Exception as error:  # noqa: BLE001 - a page that cannot be drawn must not change how the run ended
         terminal.say(f"{directory.page}: no page could be written: {error!r}")

@@ -31,12 +31,12 @@ def runs_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """List runs, the newest first."""
-    from splitbrain.harness.catalogue.index import Filter, opened
-    from splitbrain.harness.catalogue.row import CRASHES, Outcome
+    from splitbrain.harness.catalogue.index import Filter, open_catalogue
+    from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
     from splitbrain.harness.environments import ENVIRONMENTS
 
     terminal = Terminal(json)
-    kinds = dict.fromkeys([*map(str, Outcome), *CRASHES])
+    kinds = dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS])
     wanted = Filter(
         verdict=None if verdict is None else _choices("--verdict", verdict.split(","), kinds),
         campaign=campaign,
@@ -47,7 +47,7 @@ def runs_command(
         since=None if since is None else parse_time("--since", since, time.time()),
         until=None if until is None else parse_time("--until", until, time.time()),
     )
-    with opened(store, rebuild=reindex, say=terminal.say) as known:
+    with open_catalogue(store, rebuild=reindex, say=terminal.say) as known:
         known.refresh(lambda count: terminal.say(f"read {count} runs"))
         rows, counts = known.rows(wanted, limit), known.counts(wanted)
     if json:
@@ -62,17 +62,17 @@ def show_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Show one run on one screen, or a campaign's morning report."""
-    from splitbrain.harness.catalogue.row_builder import row_of_directory
+    from splitbrain.harness.catalogue.row_builder import read_run_row
     from splitbrain.harness.catalogue.saved_run import read_results
-    from splitbrain.harness.report.run_listing import screen
+    from splitbrain.harness.report.run_listing import render_run_details
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
-    if path is not None and (row := row_of_directory(path.parent.parent, path)) is not None:
+    if path is not None and (row := read_run_row(path.parent.parent, path)) is not None:
         if json:
             terminal.document(row)
         else:
-            terminal.lines(screen(path.parent.parent, row, read_results(path)))
+            terminal.lines(render_run_details(path.parent.parent, row, read_results(path)))
         return
     _show_campaign(run, path, store, terminal)
 
@@ -86,23 +86,23 @@ def _choices(option: str, given: Iterable[str], allowed: Collection[str]) -> lis
 
 
 def _print(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
-    from splitbrain.harness.report.run_listing import COLUMNS, cells, count_line
+    from splitbrain.harness.report.run_listing import COLUMNS, format_counts, format_table_row
 
-    terminal.table(COLUMNS, [cells(row) for row in rows], whole=["run"])
-    terminal.lines([count_line(counts, len(rows))])
+    terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
+    terminal.lines([format_counts(counts, len(rows))])
 
 
 def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
     from splitbrain.harness import untrusted_files
-    from splitbrain.harness.campaign.audit import Summary, audit
-    from splitbrain.harness.campaign.find import campaigns, find
+    from splitbrain.harness.campaign.audit import Summary, audit_campaign
+    from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.escape import lines, short
 
     named = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
-    if not named and not campaigns(store, text):
+    if not named and not list_campaigns(store, text):
         raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
-    found = find(store, text)
-    state = audit(found)
+    found = find_campaign(store, text)
+    state = audit_campaign(found)
     if not (state.planned.finished and found.report.exists()):
         again = found.definition().resume_command(found.path)
         raise UsageError(f"{found.path}: it has not ended yet; continue it with {again}")

@@ -31,10 +31,10 @@ def serve_command(
     import uvicorn
 
     from splitbrain.harness.report.web.app import Server
-    from splitbrain.harness.report.web.index import Index
+    from splitbrain.harness.report.web.index import StoreIndex
 
     terminal = Terminal()
-    with _listening(port) as listener, Index(store, terminal.say) as index:
+    with _listening(port) as listener, StoreIndex(store, terminal.say) as index:
         address = f"http://{_ADDRESS}:{listener.getsockname()[1]}/"
         terminal.lines([f"{store} is at {address}"])
         sys.stdout.flush()

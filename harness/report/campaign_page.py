@@ -1,6 +1,6 @@
-"""The page of a campaign: its failures, the plan as a matrix of verdicts, and how it compares with earlier nights.
+"""The HTML report of a campaign: its failures, a matrix of verdicts, and a comparison with earlier campaigns.
 
-One file without requests, in the style of a run's page, to which it links. Its only script copies commands.
+The page is a single self-contained file that links to the pages of its runs. Its only script copies commands.
 """
 
 from __future__ import annotations
@@ -10,160 +10,191 @@ from datetime import datetime
 from urllib.parse import quote
 
 from splitbrain.harness.campaign.audit import summarise
-from splitbrain.harness.campaign.compare import compare, repeated_tests
-from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, decide
+from splitbrain.harness.campaign.compare import compare_campaigns, find_repeated_tests
+from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, evaluate_gate
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import shell
-from splitbrain.harness.report.campaign_history import Night, since
-from splitbrain.harness.report.campaign_text import sentence
-from splitbrain.harness.report.html import Table, commands, document, rows_of, section, table, text
-from splitbrain.harness.report.matrix import label, marks, matrix, trend, varied_axes
-from splitbrain.harness.report.shrink_text import shrunk_lines
+from splitbrain.harness.report.campaign_history import CampaignHistory, describe_first_bad_version
+from splitbrain.harness.report.campaign_text import explain_verdict
+from splitbrain.harness.report.html import (
+    Table,
+    escape_html,
+    render_commands,
+    render_document,
+    render_section,
+    render_table,
+    render_table_section,
+)
+from splitbrain.harness.report.matrix import find_varied_axes, format_axes, render_marks, render_matrix, render_trend
+from splitbrain.harness.report.shrink_text import render_shrunk_run
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 
-_SLOWEST = 5
-_MOST_FLAKY = 10
-_NOT_FIRST = "This is not the first violation of the run. Its page shows all of them."
-_MOST_LINKS = 200
+_MAX_SLOWEST_RUNS = 5
+_MAX_FLAKY_TESTS = 10
+_SECONDARY_VIOLATION_NOTE = "This is not the first violation of the run. Its page shows all of them."
+_MAX_LINKS = 200
 
 Link = Callable[[str], str]
-"""Returns the address of the page of a run or a campaign, given by its path in the store."""
+"""Maps the path of a run or campaign in the store to the URL of its page."""
 
 
-def campaign_page(night: Night, link: Link | None = None) -> str:
-    """Return the page. By default its links lead to the files of the store, from the campaign's directory."""
-    to = link or (lambda path: _file(night, path))
-    found = night.found
-    plan = found.definition.load_plan()
-    decision = decide(found.rows, plan.gate, planned=found.planned)
-    summary = summarise(night.campaign, found.planned.runs, found.rows, found.planned.missing)
-    return document(
-        title=f"{night.campaign.name}: {summary.verdict}",
+def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> str:
+    """Render the page. Without `link`, its URLs are file paths relative to the campaign's directory."""
+    url_for = link or (lambda path: _build_relative_url(history, path))
+    audit = history.audit
+    plan = audit.definition.load_plan()
+    decision = evaluate_gate(audit.rows, plan.gate, planned=audit.planned)
+    summary = summarise(history.campaign, audit.planned.runs, audit.rows, audit.planned.missing)
+    return render_document(
+        title=f"{history.campaign.name}: {summary.verdict}",
         verdict=summary.verdict,
-        heading=sentence(summary).partition(": ")[2],
+        heading=explain_verdict(summary),
         sentence=f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
-        notes=[_facts(night, plan.name)],
-        known=_commands(night),
-        main="".join(_sections(night, decision, to)),
+        notes=[_describe_campaign(history, plan.name)],
+        commands=_suggest_commands(history),
+        main="".join(_render_sections(history, decision, url_for)),
         scripts=["copy"],
     )
 
 
-def _facts(night: Night, plan: str) -> str:
-    rows = night.found.rows
+def _describe_campaign(history: CampaignHistory, plan: str) -> str:
+    rows = history.audit.rows
     versions = ", ".join(dict.fromkeys(row.version for row in rows if row.version)) or "unknown"
-    began = datetime.fromtimestamp(night.found.definition.began).strftime("%Y-%m-%d %H:%M")
-    state = "" if night.found.planned.finished else " It has not ended yet."
-    tested = ", ".join(dict.fromkeys(cell.tested for cell in night.found.definition.cells))
-    runs = f"{len(rows)} of {night.found.planned.runs} runs, version {versions}"
+    began = datetime.fromtimestamp(history.audit.definition.began).strftime("%Y-%m-%d %H:%M")
+    state = "" if history.audit.planned.finished else " It has not ended yet."
+    tested = ", ".join(dict.fromkeys(cell.tested for cell in history.audit.definition.cells))
+    runs = f"{len(rows)} of {history.audit.planned.runs} runs, version {versions}"
     return f"Tested: {tested}. Plan {plan}, begun {began}, {runs}.{state}"
 
 
-def _commands(night: Night) -> list[tuple[str, str]]:
-    if not night.found.planned.finished:
-        return [("continue", night.found.definition.resume_command(night.campaign.path))]
-    return [("decide", f"splitbrain gate {shell(str(night.campaign.path))}")]
+def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
+    if not history.audit.planned.finished:
+        return [("continue", history.audit.definition.resume_command(history.campaign.path))]
+    return [("decide", f"splitbrain gate {shell(str(history.campaign.path))}")]
 
 
-def _sections(night: Night, decision: GateDecision, to: Link) -> Iterable[str]:
-    rows, began = night.found.rows, min((row.began for row in night.found.rows), default=0.0)
-    ever = compare([row for row in night.history if row.began < began], rows)
-    yield section("New failures", *(_failure(one, night, to) for one in ever.new))
-    yield section("Known failures", *(_failure(one, night, to) for one in ever.known))
-    yield section("Missing", _list(night.found.planned.missing))
-    yield section("Every run", matrix(night.found.definition.cells, rows, to))
-    yield _changes(night, to)
-    yield section("Every night", trend(night.nights, night.campaign.name, to)) if len(night.nights) > 1 else ""
-    axes = varied_axes(night.found.definition.cells)
-    yield section("The slowest runs", _slowest(rows, axes, to))
-    yield section("Seeds with changing verdicts", _flaky(night, to))
-    checks = [(one.check, one.verdict.value, one.reason) for one in decision.findings]
-    yield table(Table("Checks of the gate", ("check", "verdict", "reason"), checks))
+def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: Link) -> Iterable[str]:
+    rows, began = history.audit.rows, min((row.began for row in history.audit.rows), default=0.0)
+    comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
+    yield render_section("New failures", *(_render_failure(failure, history, url_for) for failure in comparison.new))
+    yield render_section(
+        "Known failures", *(_render_failure(failure, history, url_for) for failure in comparison.known)
+    )
+    yield render_section("Missing", _render_list(history.audit.planned.missing))
+    yield render_section("All runs", render_matrix(history.audit.definition.cells, rows, url_for))
+    yield _render_changes(history, url_for)
+    yield (
+        render_section(
+            "All campaigns of this plan", render_trend(history.plan_campaigns, history.campaign.name, url_for)
+        )
+        if len(history.plan_campaigns) > 1
+        else ""
+    )
+    axes = find_varied_axes(history.audit.definition.cells)
+    yield render_section("The slowest runs", _render_slowest_runs(rows, axes, url_for))
+    yield render_section("Seeds with changing verdicts", _render_flaky_tests(history, url_for))
+    checks = [(finding.check, finding.verdict.value, finding.reason) for finding in decision.findings]
+    yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), checks))
 
 
-def _failure(failure: FailureGroup, night: Night, to: Link) -> str:
-    """Return a kind of failure with its earliest run as the example, and links to the others."""
+def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+    """Render a kind of failure, with its earliest run as the example and links to its other runs."""
     example = failure.example
+    first_bad_version = describe_first_bad_version(failure, history.all_rows)
     others = [
         row
-        for row in night.found.rows
+        for row in history.audit.rows
         if row.verdict is Outcome.INVALID and failure.signature in row.failures and row.run != example.run
     ]
     return (
-        f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> {text(failure.title)}</h3>'
-        f"<p>{text(example.reason if failure.signature == example.signature else _NOT_FIRST)}</p>"
-        f'<p><a href="{text(to(example.run))}">See seed {text(example.seed)}</a> of {text(example.cell)}. '
-        f'<span class="note">First bad version: {text(since(failure, night.history))}.</span></p>'
-        + _shrunk(failure, night, to)
-        + (f"<p>The other runs:</p>{marks(others[:_MOST_LINKS], to)}" if others else "")
-        + commands([("run again", example.command)] if example.command else [])
+        f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> '
+        f"{escape_html(failure.title)}</h3>"
+        f"<p>{escape_html(example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE)}</p>"
+        f'<p><a href="{escape_html(url_for(example.run))}">See seed {escape_html(example.seed)}</a> '
+        f"of {escape_html(example.cell)}. "
+        f'<span class="note">First bad version: {escape_html(first_bad_version)}.</span></p>'
+        + _render_shrunk_run(failure, history, url_for)
+        + (f"<p>The other runs:</p>{render_marks(others[:_MAX_LINKS], url_for)}" if others else "")
+        + render_commands([("run again", example.command)] if example.command else [])
         + "</section>"
     )
 
 
-def _shrunk(failure: FailureGroup, night: Night, to: Link) -> str:
+def _render_shrunk_run(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
     example = failure.example
-    lines = "\n".join(map(text, shrunk_lines(night.campaign.store / example.run, failure.signature)))
-    address = text(to(f"{example.run}/{SHRUNK}"))
+    lines = "\n".join(map(escape_html, render_shrunk_run(history.campaign.store / example.run, failure.signature)))
+    address = escape_html(url_for(f"{example.run}/{SHRUNK}"))
     return f'<p>Shrunk to <a href="{address}">this run</a>:</p><pre tabindex="0">{lines}</pre>' if lines else ""
 
 
-def _changes(night: Night, to: Link) -> str:
-    """Return what is new, gone and slower since the last campaign of the same plan."""
-    if night.before is None:
+def _render_changes(history: CampaignHistory, url_for: Link) -> str:
+    """Render the new failures, resolved failures and slowdowns since the previous campaign of the same plan."""
+    if history.previous_name is None:
         return ""
-    changed = compare(night.previous, night.found.rows)
-    kinds = {"new": changed.new, "gone": changed.gone, "not run this time": changed.not_run}
-    rows = [[word, text(one.title), str(one.count)] for word, failures in kinds.items() for one in failures]
-    rows += [
-        ["slower", text(one.cell), text(f"{one.figure} {one.before:.3g} → {one.after:.3g}")] for one in changed.slower
+    comparison = compare_campaigns(history.previous_rows, history.audit.rows)
+    kinds = {"new": comparison.new, "gone": comparison.gone, "not run this time": comparison.not_run}
+    rows = [
+        [change, escape_html(failure.title), str(failure.count)]
+        for change, failures in kinds.items()
+        for failure in failures
     ]
-    last = f'<p>Compared with <a href="{text(to(night.before))}">{text(night.before)}</a>'
+    rows += [
+        [
+            "slower",
+            escape_html(slowdown.cell),
+            escape_html(f"{slowdown.figure} {slowdown.before:.3g} → {slowdown.after:.3g}"),
+        ]
+        for slowdown in comparison.slower
+    ]
+    url = escape_html(url_for(history.previous_name))
+    intro = f'<p>Compared with <a href="{url}">{escape_html(history.previous_name)}</a>'
     if not rows:
-        return section("Since the last campaign", f"{last}: the same failures, and no cell is slower.</p>")
-    return section("Since the last campaign", f"{last}:</p>", rows_of(("change", "what", "runs or figure"), rows))
+        return render_section("Since the last campaign", f"{intro}: the same failures, and no cell is slower.</p>")
+    return render_section(
+        "Since the last campaign", f"{intro}:</p>", render_table(("change", "what", "runs or figure"), rows)
+    )
 
 
-def _slowest(rows: Sequence[Row], axes: Sequence[str], to: Link) -> str:
-    slowest = sorted(rows, key=lambda row: -row.seconds)[:_SLOWEST]
+def _render_slowest_runs(rows: Sequence[Row], axes: Sequence[str], url_for: Link) -> str:
+    slowest = sorted(rows, key=lambda row: -row.seconds)[:_MAX_SLOWEST_RUNS]
     cells = [
         [
-            f'<a href="{text(to(row.run))}">{text(row.seed)}</a>',
+            f'<a href="{escape_html(url_for(row.run))}">{escape_html(row.seed)}</a>',
             f"{row.seconds:.1f} s",
-            _p99(row),
-            text(label(row.cell, axes)),
+            _format_p99(row),
+            escape_html(format_axes(row.cell, axes)),
         ]
         for row in slowest
     ]
     columns = ("seed", "took", "latency, 99 %", "test")
-    return rows_of(columns[: None if axes else -1], [row[: len(columns) if axes else -1] for row in cells])
+    return render_table(columns[: None if axes else -1], [row[: len(columns) if axes else -1] for row in cells])
 
 
-def _p99(row: Row) -> str:
-    figure = row.statistics.p99_ms if row.statistics else None
-    return "" if figure is None else f"{figure:.1f} ms"
+def _format_p99(row: Row) -> str:
+    p99_ms = row.statistics.p99_ms if row.statistics else None
+    return "" if p99_ms is None else f"{p99_ms:.1f} ms"
 
 
-def _flaky(night: Night, to: Link) -> str:
-    flaky = sorted((test for test in repeated_tests(night.history) if test.flaky), key=lambda test: -test.runs)
+def _render_flaky_tests(history: CampaignHistory, url_for: Link) -> str:
+    flaky = sorted((test for test in find_repeated_tests(history.all_rows) if test.flaky), key=lambda test: -test.runs)
     cells = [
         [
-            f'<a href="{text(to(test.example.run))}">{text(test.seed)}</a>',
+            f'<a href="{escape_html(url_for(test.example.run))}">{escape_html(test.seed)}</a>',
             f"{test.invalid} of {test.runs}",
-            text(test.version),
-            text(test.cell),
+            escape_html(test.version),
+            escape_html(test.cell),
         ]
-        for test in flaky[:_MOST_FLAKY]
+        for test in flaky[:_MAX_FLAKY_TESTS]
     ]
-    return rows_of(("seed", "invalid", "version", "test"), cells) if cells else ""
+    return render_table(("seed", "invalid", "version", "test"), cells) if cells else ""
 
 
-def _list(sentences: Sequence[str]) -> str:
-    return f"<ul>{''.join(f'<li>{text(one)}</li>' for one in sentences)}</ul>" if sentences else ""
+def _render_list(items: Sequence[str]) -> str:
+    return f"<ul>{''.join(f'<li>{escape_html(item)}</li>' for item in items)}</ul>" if items else ""
 
 
-def _file(night: Night, path: str) -> str:
-    """Return the address of a run or campaign from the campaign's directory: its page if it has one, or its files."""
-    page = PAGE if (night.campaign.store / path / PAGE).exists() else ""
+def _build_relative_url(history: CampaignHistory, path: str) -> str:
+    """Return the relative URL of the page of a run or campaign, or of its directory if it has no page."""
+    page = PAGE if (history.campaign.store / path / PAGE).exists() else ""
     return f"../{quote(path)}/{page}"

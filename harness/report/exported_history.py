@@ -1,7 +1,7 @@
-"""Choose the operations and the model that an exported test of a recorded violation checks.
+"""Choose the operations and the model for a regression test that is exported from a recorded violation.
 
-The model that rejects a counterexample is often an internal one, such as the projection of a set to one element, which
-a test cannot name. So each candidate is checked here exactly as the test would check it.
+The model that rejects a counterexample is often internal, such as the projection of a set to one element, and a test
+cannot refer to it. Each candidate is therefore checked here exactly as the exported test would check it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from splitbrain.checkers.result import Verdict, Violation
 
 
 class ExportedHistory(NamedTuple):
-    """Operations that a model rejects. `expression` is the model as Python."""
+    """Operations that `model` rejects. `expression` is Python source that evaluates to the model."""
 
     operations: Sequence[Operation]
     model: Model
@@ -30,29 +30,30 @@ class ExportedHistory(NamedTuple):
 
 def choose_history(violation: Violation, budget: Budget) -> ExportedHistory | None:
     """Return the shortest candidate that shows the violation; None if its model is not a built-in one."""
-    for candidate in _candidates(violation):
+    for candidate in _generate_candidates(violation):
         history = History(sorted(candidate.operations, key=lambda op: op.call_rank), "history")
         if check(history, candidate.model, budget=budget).verdict is Verdict.INVALID:
             return candidate
     return None
 
 
-def _candidates(violation: Violation) -> Iterator[ExportedHistory]:
+def _generate_candidates(violation: Violation) -> Iterator[ExportedHistory]:
+    """Yield histories that may show the violation under a public model: the counterexample, then the whole prefix."""
     if violation.source is None or not isinstance(violation.source.model.step, BuiltInStep):
         return
-    judge = violation.judge
-    for model, expression in _public_models(violation.source.model):
-        if model.with_gaps is not None and judge.name == model.with_gaps.name:
+    rejecting_model = violation.judge
+    for model, expression in _find_public_models(violation.source.model):
+        if model.with_gaps is not None and rejecting_model.name == model.with_gaps.name:
             yield ExportedHistory(violation.window, model.with_gaps, f"{expression}.with_gaps")
-        elif (judge.name, judge.initial) == (model.name, model.initial):
+        elif (rejecting_model.name, rejecting_model.initial) == (model.name, model.initial):
             yield ExportedHistory(violation.window, model, expression)
-        elif model.datatype == "set" and (projected := _project_to_added(violation)):
+        elif model.datatype == "set" and (projected := _project_to_added_elements(violation)):
             yield ExportedHistory(projected, model, expression)
         yield ExportedHistory(violation.prefix, model, expression)
 
 
-def _public_models(checked: Model) -> Iterator[tuple[Model, str]]:
-    """Yield models that a test can name, and that reject no more than the one that was checked."""
+def _find_public_models(checked: Model) -> Iterator[tuple[Model, str]]:
+    """Yield public models, with their Python expressions, that accept every history that `checked` accepts."""
     name, state = checked.name, checked.initial
     if name == "bank":
         yield models.bank(state, overdrafts=True), f"models.bank({state!r}, overdrafts=True)"
@@ -67,8 +68,8 @@ def _public_models(checked: Model) -> Iterator[tuple[Model, str]]:
             return
 
 
-def _project_to_added(violation: Violation) -> list[Operation]:
-    """Return the counterexample of a set without the elements that it does not add; nothing if that is unsound."""
+def _project_to_added_elements(violation: Violation) -> list[Operation]:
+    """Restrict a set's counterexample to the elements that it adds. Return an empty list if that would be unsound."""
     added = {op.value for op in violation.window if op.f == "add"}
     ranks = {op.call_rank for op in violation.window}
     if any(op.f != "read" and op.value in added and op.call_rank not in ranks for op in violation.prefix):

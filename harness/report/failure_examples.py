@@ -1,4 +1,4 @@
-"""The example run of each kind of failure, for readers without a browser: its window as text, and its image."""
+"""Explain the example run of each kind of failure as text and as an image, for readers without a browser."""
 
 from __future__ import annotations
 
@@ -10,34 +10,36 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import FailureGroup
 from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.report.run_text import timeline_lines
-from splitbrain.harness.report.shrink_text import shrunk_lines
+from splitbrain.harness.report.shrink_text import render_shrunk_run
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.signature import Signature
 
-MOST = 5
-"""The most kinds of failure that are shown in detail."""
+MAX_EXAMPLES = 5
+"""The maximum number of kinds of failure that are shown in detail."""
 
-_MOST_LINES = 40
+_MAX_DETAIL_LINES = 40
 
 
-def windows(store: Path, failures: Iterable[FailureGroup]) -> dict[int, list[str]]:
+def explain_failures(store: Path, failures: Iterable[FailureGroup]) -> dict[int, list[str]]:
     """Return the lines that explain each failure, numbered from 1: its shrunk run, or else its timeline and details."""
-    explanations = (_explanation(store / failure.example.run, failure.signature) for failure in islice(failures, MOST))
+    explanations = (
+        _explain_run(store / failure.example.run, failure.signature) for failure in islice(failures, MAX_EXAMPLES)
+    )
     return {number: lines for number, lines in enumerate(explanations, 1) if lines}
 
 
-def _explanation(run: Path, signature: Signature | None) -> list[str]:
-    if shrunk := shrunk_lines(run, signature):
-        return [*_details(run / SHRUNK, signature), *shrunk]
-    return [*_details(run, signature), *timeline_lines(run, signature)]
+def _explain_run(run: Path, signature: Signature | None) -> list[str]:
+    if shrunk := render_shrunk_run(run, signature):
+        return [*_read_check_details(run / SHRUNK, signature), *shrunk]
+    return [*_read_check_details(run, signature), *timeline_lines(run, signature)]
 
 
-def _details(run: Path, signature: Signature | None) -> list[str]:
-    """Return the operations that contradict each other, and why."""
+def _read_check_details(run: Path, signature: Signature | None) -> list[str]:
+    """Return the lines of the failed check's counterexample, followed by its reason."""
     results = read_results(run)
-    broken = results.with_failure_first(signature).checks.values() if results else ()
-    check = next((check for check in broken if check.verdict is Verdict.INVALID and check.detail), None)
-    return [] if check is None else [*check.detail.splitlines()[:_MOST_LINES], check.reason]
+    checks = results.with_failure_first(signature).checks.values() if results else ()
+    check = next((check for check in checks if check.verdict is Verdict.INVALID and check.detail), None)
+    return [] if check is None else [*check.detail.splitlines()[:_MAX_DETAIL_LINES], check.reason]
 
 
 def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) -> list[Path]:
@@ -46,11 +48,11 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
     Raises `UsageError` without matplotlib, `HistoryError` if a run cannot be read.
     """
     from splitbrain.harness.report.image import save_image
-    from splitbrain.harness.report.page.collect import report
+    from splitbrain.harness.report.page.collect import build_report
 
     files = []
-    for number, failure in enumerate(failures[:MOST], 1):
-        made = report(store / failure.example.run, signature=failure.signature)
+    for number, failure in enumerate(failures[:MAX_EXAMPLES], 1):
+        run_report = build_report(store / failure.example.run, signature=failure.signature)
         files.append(directory / f"failure-{number}.png")
-        save_image(made.data, f"{failure.title}, seed {failure.example.seed}", files[-1])
+        save_image(run_report.data, f"{failure.title}, seed {failure.example.seed}", files[-1])
     return files

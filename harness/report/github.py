@@ -9,38 +9,43 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import GateDecision
 from splitbrain.harness.escape import github, github_property
 
-MOST_ANNOTATIONS = 10
+MAX_ANNOTATIONS = 10
 """GitHub shows at most ten errors per step."""
 
-SUMMARY_BYTES = 1 << 20
+MAX_SUMMARY_BYTES = 1 << 20
 """GitHub rejects a larger summary altogether."""
 
-_CUT = "\n\nThe report was cut to fit into a step summary; its file has the rest.\n"
-_RANK = {Verdict.INVALID: 0, Verdict.UNKNOWN: 1}
+_TRUNCATION_NOTICE = "\n\nThe report was cut to fit into a step summary; its file has the rest.\n"
+_SEVERITY_RANK = {Verdict.INVALID: 0, Verdict.UNKNOWN: 1}
 
 
-def error_commands(decision: GateDecision) -> list[str]:
+def render_annotations(decision: GateDecision) -> list[str]:
     """Return workflow commands for the worst errors: new failures by frequency, then other findings."""
     errors = [
         (f"{failure.count} x {failure.title}", f"{failure.example.reason}\n{failure.example.command}")
         for failure in decision.failures
         if not failure.known
     ]
-    others = [one for one in decision.findings if one.verdict is not Verdict.VALID and one.check != "failures"]
-    errors += [(one.check, one.reason) for one in sorted(others, key=lambda one: _RANK[one.verdict])]
-    return [f"::error title={github_property(title)}::{github(text)}" for title, text in errors[:MOST_ANNOTATIONS]]
+    findings = [
+        finding for finding in decision.findings if finding.verdict is not Verdict.VALID and finding.check != "failures"
+    ]
+    errors += [
+        (finding.check, finding.reason)
+        for finding in sorted(findings, key=lambda finding: _SEVERITY_RANK[finding.verdict])
+    ]
+    return [f"::error title={github_property(title)}::{github(text)}" for title, text in errors[:MAX_ANNOTATIONS]]
 
 
-def step_summary(markdown: str) -> str:
+def truncate_step_summary(markdown: str) -> str:
     """Return the report, cut after a whole line if it is too large for a step summary."""
-    whole = markdown.encode()
-    if len(whole) < SUMMARY_BYTES:
+    encoded = markdown.encode()
+    if len(encoded) < MAX_SUMMARY_BYTES:
         return markdown
-    part = whole[: SUMMARY_BYTES - len(_CUT) - 1].decode(errors="ignore")
-    return part[: part.rfind("\n") + 1] + _CUT
+    part = encoded[: MAX_SUMMARY_BYTES - len(_TRUNCATION_NOTICE) - 1].decode(errors="ignore")
+    return part[: part.rfind("\n") + 1] + _TRUNCATION_NOTICE
 
 
-def summary_file(environment: Mapping[str, str]) -> Path | None:
+def find_summary_file(environment: Mapping[str, str]) -> Path | None:
     """Return the file for the summary of the current step; None outside GitHub Actions."""
     path = environment.get("GITHUB_STEP_SUMMARY")
     return Path(path) if path and environment.get("GITHUB_ACTIONS") == "true" else None

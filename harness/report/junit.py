@@ -1,8 +1,8 @@
-"""A campaign as JUnit XML, which every CI system reads.
+"""Render a campaign as JUnit XML, which every CI system reads.
 
-A run is a test case and its cell the class. An invalid run is a failure, a crash an error. JUnit has no word for a run
-that proves nothing or for an accepted failure: both are skipped, with their reason. The gate's findings are the test
-cases of a second suite.
+Each run is a test case whose class name is its cell. An invalid run is a failure, and a crash is an error. JUnit has no
+status for a run without a verdict or for an accepted failure, so both are reported as skipped, with their reason. The
+gate's findings are the test cases of a second suite.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ from collections.abc import Mapping, Sequence
 from xml.etree import ElementTree
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.baseline import EMPTY, Baseline
+from splitbrain.harness.campaign.baseline import EMPTY_BASELINE, Baseline
 from splitbrain.harness.campaign.gate import Finding, GateDecision
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import xml as _text
 from splitbrain.harness.signature import Signature
 
 
-def render(
+def render_junit(
     name: str,
     rows: Sequence[Row],
     decision: GateDecision,
     shrunk: Mapping[str, Sequence[str]] = {},
-    baseline: Baseline = EMPTY,
+    baseline: Baseline = EMPTY_BASELINE,
 ) -> str:
-    """Return the XML document. `shrunk` has the lines about small failures, by run."""
+    """Return the XML document. `shrunk` maps runs to their shrunk timelines."""
     root = ElementTree.Element("testsuites", name=_text(name))
     runs = _add_suite(root, name, len(rows), sum(row.seconds for row in rows))
     for row in rows:
@@ -50,6 +50,7 @@ def _set_counts(suite: ElementTree.Element) -> None:
 
 
 def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | None], shrunk: Sequence[str]) -> None:
+    """Add the test case for a run. `new` lists the run's failures that the baseline does not accept."""
     name = f"seed {row.seed}" if row.job is None else f"{row.job} seed {row.seed}"
     case = ElementTree.SubElement(
         suite, "testcase", classname=_text(str(row.cell)), name=_text(name), time=f"{row.seconds:.3f}"

@@ -9,60 +9,62 @@ from splitbrain.harness.campaign.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.campaign_text import tested
+from splitbrain.harness.report.campaign_text import describe_tested
 
 
-def gate_report(
-    name: str, decision: GateDecision, windows: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
+def render_gate_report(
+    name: str, decision: GateDecision, explanations: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
 ) -> str:
-    """Return the report of a gate: the decision first, then the failures and all findings.
+    """Render the report of a gate: the decision first, then the failures and all findings.
 
-    `windows` has the lines that explain each failure, by its number.
-    `artefact` is the name under which CI keeps the images.
+    `explanations` maps the number of a failure, counted from 1, to the lines that explain it. `artefact` is the name of
+    the CI artefact that contains the images.
     """
-    word = "passed" if decision.passed else "not passed"
+    status = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
-    lines = [f"# {escape(name)}: gate {word} ({decision.verdict})", "", escape(tested(decision)), ""]
+    lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
     lines += [f"{escape(decision.statement)}.", "", f"Runs: {counts}.", ""]
-    lines += section("Failures", failure_table(decision.failures)) if decision.failures else []
+    lines += render_section("Failures", render_failure_table(decision.failures)) if decision.failures else []
     for number, failure in enumerate(decision.failures, 1):
-        if number in windows:
-            lines += [f"### {number}. {escape(failure.title)}", "", *fenced(windows[number]), ""]
+        if number in explanations:
+            lines += [f"### {number}. {escape(failure.title)}", "", *render_code_block(explanations[number]), ""]
     if decision.unused:
-        lines += section("Accepted failures that no run had", [f"- {escape(str(entry))}" for entry in decision.unused])
+        lines += render_section(
+            "Accepted failures that did not occur", [f"- {escape(str(entry))}" for entry in decision.unused]
+        )
     lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
     if artefact and decision.failures:
         lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
     checks = [[finding.check, finding.verdict.value, finding.reason] for finding in decision.findings]
-    lines += section("Checks", table(["check", "verdict", "reason"], checks))
+    lines += render_section("Checks", render_table(["check", "verdict", "reason"], checks))
     return "\n".join(lines)
 
 
-def comparison_report(before: str, after: str, comparison: Comparison) -> str:
+def render_comparison(before: str, after: str, comparison: Comparison) -> str:
     """Return what changed from one campaign to another."""
     kinds = [[kind, str(count), str(comparison.counts_after[kind])] for kind, count in comparison.counts_before.items()]
-    lines = [f"# {escape(before)} and {escape(after)}", "", *table(["runs", "before", "after"], kinds), ""]
+    lines = [f"# {escape(before)} and {escape(after)}", "", *render_table(["runs", "before", "after"], kinds), ""]
     new = comparison.new
-    lines += section("New failures", failure_table(new)) if new else ["No new failure.", ""]
-    lines += section("Failures in both", failure_table(comparison.known)) if comparison.known else []
-    return "\n".join([*lines, *changes(comparison)])
+    lines += render_section("New failures", render_failure_table(new)) if new else ["No new failure.", ""]
+    lines += render_section("Failures in both", render_failure_table(comparison.known)) if comparison.known else []
+    return "\n".join([*lines, *render_changes(comparison)])
 
 
-def changes(comparison: Comparison) -> list[str]:
+def render_changes(comparison: Comparison) -> list[str]:
     """Return the sections on failures that no longer occur and on cells that became slower."""
     lines = []
     for title, failures in (("Gone", comparison.gone), ("Not run this time", comparison.not_run)):
-        lines += section(title, failure_table(failures)) if failures else []
-    return lines + (section("Slower", _slowdown_table(comparison.slower)) if comparison.slower else [])
+        lines += render_section(title, render_failure_table(failures)) if failures else []
+    return lines + (render_section("Slower", _render_slowdown_table(comparison.slower)) if comparison.slower else [])
 
 
-def section(title: str, lines: Sequence[str]) -> list[str]:
+def render_section(title: str, lines: Sequence[str]) -> list[str]:
     return [f"## {title}", "", *lines, ""]
 
 
-def failure_table(failures: Sequence[FailureGroup], versions: Sequence[str] | None = None) -> list[str]:
-    """Return a table with a row for each kind of failure; `versions` says since when each exists."""
-    heads = ["failure", "runs", "known", "seed", "run", "to run again"]
+def render_failure_table(failures: Sequence[FailureGroup], versions: Sequence[str] | None = None) -> list[str]:
+    """Render a table with a row for each kind of failure. `versions` gives the first bad version of each."""
+    headers = ["failure", "runs", "known", "seed", "run", "to run again"]
     rows = [
         [
             *(failure.title, str(failure.count), "yes" if failure.known else "no"),
@@ -71,28 +73,28 @@ def failure_table(failures: Sequence[FailureGroup], versions: Sequence[str] | No
         for failure in failures
     ]
     if versions is not None:
-        heads.append("first bad version")
+        headers.append("first bad version")
         rows = [[*row, version] for row, version in zip(rows, versions, strict=True)]
-    return table(heads, rows)
+    return render_table(headers, rows)
 
 
-def fenced(lines: Sequence[str]) -> list[str]:
-    """Return the lines as a block of code, in a fence that none of them can close."""
+def render_code_block(lines: Sequence[str]) -> list[str]:
+    """Render the lines as a code block, with a fence longer than any run of backticks in them."""
     longest = max((len(run) for line in lines for run in re.findall("`+", line)), default=0)
     fence = "`" * max(3, longest + 1)
     return [f"{fence}text", *map(terminal, lines), fence]
 
 
-def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+def render_table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
     """Return the lines of a table."""
-    lines = [[escape(cell) for cell in row] for row in (heads, *rows)]
-    return [_row(lines[0]), _row(["---"] * len(heads)), *map(_row, lines[1:])]
+    lines = [[escape(cell) for cell in row] for row in (headers, *rows)]
+    return [_render_row(lines[0]), _render_row(["---"] * len(headers)), *map(_render_row, lines[1:])]
 
 
-def _row(cells: Sequence[str]) -> str:
+def _render_row(cells: Sequence[str]) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def _slowdown_table(slower: Sequence[CellSlowdown]) -> list[str]:
-    rows = [[one.cell, one.figure, f"{one.before:.3g}", f"{one.after:.3g}"] for one in slower]
-    return table(["cell", "median of", "before", "after"], rows)
+def _render_slowdown_table(slower: Sequence[CellSlowdown]) -> list[str]:
+    rows = [[slowdown.cell, slowdown.figure, f"{slowdown.before:.3g}", f"{slowdown.after:.3g}"] for slowdown in slower]
+    return render_table(["cell", "median of", "before", "after"], rows)

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
-from splitbrain.harness.report.operation_errors import error_lines
+from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
@@ -123,7 +123,7 @@ def _summary_lines(test: Test, results: Results, run: Path, further_failures: Se
         if can_simulate(test.system) and test.operations is None:
             words = ["splitbrain shrink", escape.shell(str(run)), *user_code_flags(test.system, test.workload)]
             lines.append(f"to shrink      {' '.join(words)}")
-    lines += error_lines(run / HISTORY)
+    lines += render_error_lines(run / HISTORY)
     if results.verdict != Verdict.VALID:
         lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
     lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")

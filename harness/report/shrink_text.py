@@ -14,11 +14,11 @@ from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import replay_command
 
-_MOST_LINES = 100
+_MAX_LINES = 100
 
 
-def summary_lines(summary: Summary) -> list[str]:
-    """Return the timeline of the small run, how much smaller it is, and how to replay it."""
+def render_shrink_summary(summary: Summary) -> list[str]:
+    """Return the timeline of the shrunk run, how much smaller it is than the original, and how to replay it."""
     notes = [f"note           {note}" for note in summary.notes]
     if summary.after is None:
         return notes
@@ -34,17 +34,18 @@ def summary_lines(summary: Summary) -> list[str]:
     ]
 
 
-def shrunk_lines(run: Path, signature: Signature | None = None) -> list[str]:
-    """Return the lines about what a campaign has shrunk this run to; none if it has not, or for another signature."""
-    small = run / SHRUNK
-    summary = None if small.is_symlink() else read_json(small / SUMMARY, Summary)
+def render_shrunk_run(run: Path, signature: Signature | None = None) -> list[str]:
+    """Render the result of shrinking this run. Empty if it was not shrunk, or was shrunk for another signature."""
+    shrunk_directory = run / SHRUNK
+    summary = None if shrunk_directory.is_symlink() else read_json(shrunk_directory / SUMMARY, Summary)
     if summary is None or signature not in (None, summary.recorded_signature):
         return []
-    # The store may have moved, or come from anybody: no command is taken from it.
-    summary = replace(summary, command=replay_command(str(small), read_test(small)))
-    return [short(line, 2000) for line in summary_lines(summary)[-_MOST_LINES:]]
+    # The store may have been moved and is untrusted, so the command is rebuilt instead of read from it.
+    summary = replace(summary, command=replay_command(str(shrunk_directory), read_test(shrunk_directory)))
+    return [short(line, 2000) for line in render_shrink_summary(summary)[-_MAX_LINES:]]
 
 
-def shrunk_by_run(store: Path, rows: Iterable[Row]) -> dict[str, list[str]]:
+def render_shrunk_runs(store: Path, rows: Iterable[Row]) -> dict[str, list[str]]:
+    """Return the result of `render_shrunk_run` by run, for the invalid runs that were shrunk."""
     failed = (row.run for row in rows if row.verdict is Outcome.INVALID)
-    return {run: lines for run in failed if (lines := shrunk_lines(store / run))}
+    return {run: lines for run in failed if (lines := render_shrunk_run(store / run))}

@@ -6,8 +6,8 @@ If the session is killed, or exits without a word as with pytest-timeout, the ru
 import runpy
 import sys
 
-from splitbrain.harness.campaign.forkserver import end_with
+from splitbrain.harness.campaign.forkserver import terminate_with_parent
 
 if __name__ == "__main__":
-    end_with(int(sys.argv.pop(1)))
+    terminate_with_parent(int(sys.argv.pop(1)))
     runpy.run_module("splitbrain", run_name="__main__", alter_sys=True)

@@ -19,7 +19,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from splitbrain.harness.campaign.processes import STARTER
+from splitbrain.harness.campaign.processes import FORK_SERVER_COMMAND
 
 _WRITES = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 _CHANGES = {
@@ -59,7 +59,7 @@ class Watch:
 
 
 def _makes_a_run(event: str, arguments: tuple[object, ...]) -> bool:
-    return event == "subprocess.Popen" and arguments[1] == [*STARTER]
+    return event == "subprocess.Popen" and arguments[1] == [*FORK_SERVER_COMMAND]
 
 
 WATCH = Watch()

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
 from splitbrain.harness import escape
-from splitbrain.harness.catalogue.row import COUNTED, Outcome, Row, counts_of
+from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.commands.console import terminal
 
 _LINE_EVERY_S = 10.0
@@ -47,9 +47,9 @@ class CampaignProgress:
     ) -> None:
         self._bar.stop()
 
-    def started(self, planned: int, rows: Sequence[Row]) -> None:
+    def campaign_started(self, planned: int, rows: Sequence[Row]) -> None:
         """Show the beginning; `rows` are those of earlier runs."""
-        self._planned, self._before, self._counts = planned, len(rows), counts_of(rows)
+        self._planned, self._before, self._counts = planned, len(rows), count_outcomes(rows)
         self._began = self._spoke = self._clock()
         self._task = self._bar.add_task(
             escape.terminal(self._title), total=planned, completed=len(rows), state="", failed=""
@@ -58,7 +58,7 @@ class CampaignProgress:
         self.say(f"{self._title}: {planned} runs{done}")
 
     def run_ended(self, row: Row) -> None:
-        if row.verdict in COUNTED:
+        if row.verdict in FINISHED_OUTCOMES:
             self._counts[row.verdict] += 1
         if row.verdict not in (Outcome.VALID, Outcome.INTERRUPTED):
             outcome = row.ended if row.verdict is Outcome.CRASH else row.verdict.value

@@ -1,1 +1,1 @@
-"""The page of one run: a single HTML file that needs no network and opens from anywhere."""
+"""The HTML report of one run: a single self-contained file that needs no network."""

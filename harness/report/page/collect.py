@@ -1,7 +1,7 @@
-"""Collect the content of a report from the files of a run, or from any history.
+"""Collect the content of a report from the files of a run, or from any history file.
 
-What a run's results say is not checked again. Only a mere history is checked, and so is that of an old run, whose
-results have no counterexample.
+A run's stored results are used as they are. A history is checked only if it has no results, or if they come from an
+earlier release and lack the counterexample.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from splitbrain.checkers.linearizability.counterexample import serialize as expl
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
-from splitbrain.harness.catalogue.isolation import recorded_isolation
+from splitbrain.harness.catalogue.isolation import read_isolation_level
 from splitbrain.harness.catalogue.run_files import load_row
 from splitbrain.harness.catalogue.saved_run import (
     SavedResults,
@@ -43,15 +43,27 @@ from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
 from splitbrain.harness.options import subject
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.report.page import failure_context
-from splitbrain.harness.report.page.columns import Scale, columns, thinned
-from splitbrain.harness.report.page.data import ClockErrorPeriod, FaultPeriod, NodeTimeline, PageData, Window
-from splitbrain.harness.report.page.document import PageText, document
-from splitbrain.harness.report.page.evidence import also_found, counterexample, not_served, other, timeline_section
-from splitbrain.harness.report.page.logs import logs
-from splitbrain.harness.report.page.nodes import node
-from splitbrain.harness.report.page.series import series
+from splitbrain.harness.report.page.columns import TimeScale, encode_columns, sample_indexes
+from splitbrain.harness.report.page.data import (
+    ClockErrorPeriod,
+    CounterexamplePeriod,
+    FaultPeriod,
+    NodeTimeline,
+    PageData,
+)
+from splitbrain.harness.report.page.document import PageText, render_run_page
+from splitbrain.harness.report.page.evidence import (
+    render_additional_violation,
+    render_counterexample,
+    render_failed_check,
+    render_liveness_failure,
+    render_timeline,
+)
+from splitbrain.harness.report.page.logs import read_log_excerpts
+from splitbrain.harness.report.page.nodes import read_node_timeline
+from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.spans import Spans
-from splitbrain.harness.report.run_listing import words
+from splitbrain.harness.report.run_listing import format_evidence
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.signature import Signature
@@ -62,26 +74,26 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _Example = Counterexample | IsolationAnomaly
 _CHECK_LIMIT_S = 120.0
-_GLANCE_S = 2.0
-"""For a run that is still under way, whose page is made again every few seconds."""
+_LIVE_CHECK_LIMIT_S = 2.0
+"""The time limit for checking a run that is still in progress, whose page is rebuilt every few seconds."""
 
-_FAILED_OPERATIONS = 5
-_PRUNED = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
+_MAX_FAILED_OPERATIONS = 5
+_PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
 
 
 class Report(NamedTuple):
     """The content of a report on one run or history, to be written as a page or drawn as an image."""
 
-    story: PageText
+    content: PageText
     data: PageData
 
-    def page(self) -> str:
+    def render_html(self) -> str:
         """Return the page as HTML."""
-        return document(self.story, self.data)
+        return render_run_page(self.content, self.data)
 
 
-class FileMeaning(NamedTuple):
-    """What the options of `splitbrain check` say about a file."""
+class CheckOptions(NamedTuple):
+    """The options of `splitbrain check` that determine how a history file is interpreted."""
 
     conventions: formats.Conventions = USUAL
     model: str = AUTO
@@ -90,28 +102,32 @@ class FileMeaning(NamedTuple):
 
     @property
     def flags(self) -> list[str]:
-        """Those that differ from the defaults, as a shell takes them."""
-        usual, given = (one._asdict() | asdict(one.conventions) for one in (GUESSED, self))
-        named = [(name, value) for name, value in given.items() if isinstance(value, str) and value != usual[name]]
+        """The options that differ from the defaults, as shell-quoted command-line flags."""
+        defaults, actual = (
+            options._asdict() | asdict(options.conventions) for options in (DEFAULT_CHECK_OPTIONS, self)
+        )
+        named = [(name, value) for name, value in actual.items() if isinstance(value, str) and value != defaults[name]]
         named += [("field", f"{role}={name}") for role, name in self.conventions.fields.items()]
         return [f"--{'format' if name == 'form' else name.replace('_', '-')} {shell(value)}" for name, value in named]
 
 
-GUESSED = FileMeaning()
+DEFAULT_CHECK_OPTIONS = CheckOptions()
 
 
-def report(path: Path, meant: FileMeaning = GUESSED, signature: Signature | None = None) -> Report:
+def build_report(
+    path: Path, options: CheckOptions = DEFAULT_CHECK_OPTIONS, signature: Signature | None = None
+) -> Report:
     """Return the report on a run directory, or on a history in any format that `splitbrain check` reads.
 
     The report on a run is about the violation with that `signature`, by default the first. Raises `HistoryError` if it
     cannot be read, and `ModelError` for a model or initial value that does not fit.
     """
-    file = history_file(path)
-    return _of_run(path, signature) if file is None else _of_file(file, meant)
+    file = find_history_file(path)
+    return _build_run_report(path, signature) if file is None else _build_file_report(file, options)
 
 
-def history_file(path: Path) -> Path | None:
-    """Return the file itself, or the history in a directory of another tool, such as Jepsen; None for a run."""
+def find_history_file(path: Path) -> Path | None:
+    """Return `path` if it is a file, or the history in another tool's directory (such as Jepsen's). None for a run."""
     if not path.is_dir():
         return path
     if not any((path / name).exists() for name in (HISTORY, DEFINITION, RESULTS, SUMMARY)):
@@ -120,40 +136,42 @@ def history_file(path: Path) -> Path | None:
     return None
 
 
-def _of_run(directory: Path, signature: Signature | None) -> Report:
-    results, test = read_results(directory) or _results_of_row(directory), read_test(directory)
+def _build_run_report(directory: Path, signature: Signature | None) -> Report:
+    results, test = read_results(directory) or _load_results_from_row(directory), read_test(directory)
     results = results and results.with_failure_first(signature)
     is_pruned = results is not None and not (directory / HISTORY).exists()
     history = (
         History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
     )
-    scale = Scale.of(history)
+    scale = TimeScale.from_history(history)
     rows = results.fault_rows if results else fault_rows(read_events(directory / HISTORY) or ())
-    faults = list(map(_fault, rows))
-    isolation = recorded_isolation(directory)
-    example = _counterexample(history, results, test, isolation)
+    faults = list(map(_build_fault_period, rows))
+    isolation = read_isolation_level(directory)
+    example = _find_counterexample(history, results, test, isolation)
     spans = Spans(history, scale)
-    data = _data(history, spans, scale, faults, example, test, _nodes(directory, results, faults))
-    story = PageText(
+    data = _build_page_data(
+        history, spans, scale, faults, example, test, _read_node_timelines(directory, results, faults)
+    )
+    content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
-        heading=meaning(results.verdict, _broken(results), isolation) if results else "no results yet",
+        heading=meaning(results.verdict, _list_failed_checks(results), isolation) if results else "no results yet",
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[
-            _setting(results.operations if results and is_pruned else spans.counts(), test),
-            *([_PRUNED] if is_pruned else []),
-            *_notes(history, data),
+            _describe_test(results.operations if results and is_pruned else spans.counts(), test),
+            *([_PRUNED_NOTE] if is_pruned else []),
+            *_collect_notes(history, data),
         ],
-        commands=_commands(directory, results, test),
-        evidence=_evidence(results, example, history, data) + _other_evidence(results),
-        timeline=timeline_section(timeline(directory)),
-        tables=_tables(results, faults),
-        logs=logs(directory, results.origin if results else None, data.window),
+        commands=_suggest_commands(directory, results, test),
+        evidence=_render_evidence(results, example, history, data) + _render_other_violations(results),
+        timeline=render_timeline(timeline(directory)),
+        tables=_build_tables(results, faults),
+        logs=read_log_excerpts(directory, results.origin if results else None, data.window),
     )
-    return Report(story, data)
+    return Report(content, data)
 
 
-def _results_of_row(directory: Path) -> SavedResults | None:
+def _load_results_from_row(directory: Path) -> SavedResults | None:
     """Return the results of a run of which only the row was kept."""
     try:
         row = load_row(directory)
@@ -170,146 +188,165 @@ def _results_of_row(directory: Path) -> SavedResults | None:
     )
 
 
-def _of_file(path: Path, meant: FileMeaning) -> Report:
-    if meant.model != AUTO:
-        models.get(meant.model)
-    reading = formats.load(path, meant.conventions)
+def _build_file_report(path: Path, options: CheckOptions) -> Report:
+    if options.model != AUTO:
+        models.get(options.model)
+    reading = formats.load(path, options.conventions)
     history = reading.history
-    result = _judged(reading, meant, Budget(seconds=_CHECK_LIMIT_S))
+    result = _check_with_options(reading, options, Budget(seconds=_CHECK_LIMIT_S))
     if result.violation is not None and "dequeue" in result.violation.judge.operations:
-        history = normalize_history(history, result.violation.judge)  # the window has a drain as its dequeues
-    scale = Scale.of(history)
-    example = _found(result)
-    data = _data(history, Spans(history, scale), scale, [], example, None, [])
-    story = PageText(
+        history = normalize_history(
+            history, result.violation.judge
+        )  # the counterexample shows a drain as separate dequeues
+    scale = TimeScale.from_history(history)
+    example = _extract_counterexample(result)
+    data = _build_page_data(history, Spans(history, scale), scale, [], example, None, [])
+    content = PageText(
         title=f"{path.name}: {result.verdict}",
         verdict=result.verdict,
-        heading=meaning(result.verdict, (), meant.isolation),
+        heading=meaning(result.verdict, (), options.isolation),
         sentence=result.reason,
-        notes=_notes(history, data),
-        commands=[("check again", " ".join(["splitbrain check", shell(str(path)), *meant.flags]))],
-        evidence=counterexample(example, []) if example else "",
+        notes=_collect_notes(history, data),
+        commands=[("check again", " ".join(["splitbrain check", shell(str(path)), *options.flags]))],
+        evidence=render_counterexample(example, []) if example else "",
         tables=[],
         logs=[],
     )
-    return Report(story, data)
+    return Report(content, data)
 
 
-def _counterexample(
+def _find_counterexample(
     history: History, results: SavedResults | None, test: SavedTest, isolation: str | None
 ) -> _Example | None:
-    """Return the counterexample of a run that failed, or one that shows at a glance if there are no results yet."""
+    """Return the run's stored counterexample, or else search for one. The search is brief for a live run."""
     if results is None:
-        return _found(_checked(history, _GLANCE_S, test.workload, isolation))
-    if "linearizable" not in _broken(results):
+        return _extract_counterexample(_check_with_workload(history, _LIVE_CHECK_LIMIT_S, test.workload, isolation))
+    if "linearizable" not in _list_failed_checks(results):
         return None
     saved = results.checks["linearizable"].violation
     if saved is None:
-        return _found(_checked(history, _CHECK_LIMIT_S, test.workload, isolation))
+        return _extract_counterexample(_check_with_workload(history, _CHECK_LIMIT_S, test.workload, isolation))
     return convert_or_none(saved, Counterexample) or convert_or_none(saved, IsolationAnomaly)
 
 
-def _found(result: Result) -> _Example | None:
+def _extract_counterexample(result: Result) -> _Example | None:
     return result.anomaly if result.violation is None else explained.serialize_violation(result.violation)
 
 
-def _checked(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:
-    """Return the result of the workload's own check. Code that a run names is not loaded: its model is guessed."""
+def _check_with_workload(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:
+    """Check a history with its workload's checker. User code is never imported: its model is inferred instead."""
     budget = Budget(seconds=limit_s)
     if workload in WORKLOADS or workload in WORKLOADS.installed:
-        own = WORKLOADS.find(workload)()
-        own.isolation = isolation
-        return own.check(history, budget)
-    return _judged(formats.Reading(history, "jsonl", keyed=False), GUESSED, budget)
+        instance = WORKLOADS.find(workload)()
+        instance.isolation = isolation
+        return instance.check(history, budget)
+    return _check_with_options(formats.Reading(history, "jsonl", keyed=False), DEFAULT_CHECK_OPTIONS, budget)
 
 
-def _judged(reading: formats.Reading, meant: FileMeaning, budget: Budget) -> Result:
-    """Return what `splitbrain check` says. Where it would ask: unknown, or `ModelError` for a model or level."""
-    initial = read_initial_value(meant.init, DEFAULT_LIMITS)
+def _check_with_options(reading: formats.Reading, options: CheckOptions, budget: Budget) -> Result:
+    """Check a history as `splitbrain check` does.
+
+    If no model can be inferred, the verdict is unknown. Raises `ModelError` if an explicit model or isolation level
+    does not fit.
+    """
+    initial = read_initial_value(options.init, DEFAULT_LIMITS)
     try:
         return (
-            ModelCheck(reading, meant.model, initial, Meter(budget, PausableClock()), isolation=meant.isolation)
+            ModelCheck(reading, options.model, initial, Meter(budget, PausableClock()), isolation=options.isolation)
             .judged()
             .result
         )
     except ModelError as error:
-        if meant.model != AUTO or meant.isolation is not None:
+        if options.model != AUTO or options.isolation is not None:
             raise
         return Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(reading.history))
 
 
-def _broken(results: SavedResults) -> list[str]:
-    return [name for name, one in results.checks.items() if one.verdict is Verdict.INVALID]
+def _list_failed_checks(results: SavedResults) -> list[str]:
+    return [name for name, check in results.checks.items() if check.verdict is Verdict.INVALID]
 
 
-def _data(
+def _build_page_data(
     history: History,
     spans: Spans,
-    scale: Scale,
+    scale: TimeScale,
     faults: Sequence[FaultPeriod],
     example: _Example | None,
     test: SavedTest | None,
     nodes: Sequence[NodeTimeline],
 ) -> PageData:
-    window = _places(history, [one.call_rank for one in example.window]) if example else []
-    blocked = _places(history, [example.blocked.call_rank]) if isinstance(example, Counterexample) else window[-1:]
-    places = thinned(len(history), blocked[0] if blocked else None, window)
+    example_indexes = _find_indexes(history, [op.call_rank for op in example.window]) if example else []
+    marked = (
+        _find_indexes(history, [example.blocked.call_rank])
+        if isinstance(example, Counterexample)
+        else example_indexes[-1:]
+    )
+    shown = sample_indexes(len(history), marked[0] if marked else None, example_indexes)
     begin_ms, end_ms = spans.begin_ms[0] if spans else 0.0, spans.last_ms
-    quantiles, rates = series(spans, begin_ms, end_ms)
+    quantiles, rates = compute_series(spans, begin_ms, end_ms)
     return PageData(
         begin_ms=begin_ms,
         end_ms=end_ms,
-        unit="ms" if scale.timed else "events",
+        unit="ms" if scale.is_timed else "events",
         workers=test.concurrency if test else None,
-        operations=columns(list(history.at(places)), scale),
+        operations=encode_columns(list(history.at(shown)), scale),
         quantiles=quantiles,
         rates=rates,
         faults=faults,
         nodes=nodes,
-        window=_window(history, window, places, scale) if window else None,
+        window=_build_counterexample_period(history, example_indexes, shown, scale) if example_indexes else None,
     )
 
 
-def _places(history: History, ranks: Sequence[int]) -> list[int]:
-    """Return the places of the operations that were called at these ranks, in order. O(log n) each."""
+def _find_indexes(history: History, ranks: Sequence[int]) -> list[int]:
+    """Return the sorted indexes of the operations with these call ranks. Takes O(log n) per rank."""
     operations = history.operations
-    found = sorted(bisect_left(operations, rank, key=attrgetter("call_rank")) for rank in ranks)
-    return [place for place in found if place < len(operations)]  # results may be those of another history
+    indexes = sorted(bisect_left(operations, rank, key=attrgetter("call_rank")) for rank in ranks)
+    return [index for index in indexes if index < len(operations)]  # results may be those of another history
 
 
-def _window(history: History, window: Sequence[int], shown: Sequence[int], scale: Scale) -> Window:
-    """Return the period of the operations at these places, and their indexes among the `shown` places."""
-    operations = history.at(window)
-    ends = [scale.return_ms(one) or scale.call_ms(one) for one in operations]
-    return Window(min(map(scale.call_ms, operations)), max(ends), [bisect_left(shown, place) for place in window])
+def _build_counterexample_period(
+    history: History, indexes: Sequence[int], shown: Sequence[int], scale: TimeScale
+) -> CounterexamplePeriod:
+    """Return the period that the operations at `indexes` span, with their positions in `shown`."""
+    operations = history.at(indexes)
+    ends = [scale.return_ms(op) or scale.call_ms(op) for op in operations]
+    return CounterexamplePeriod(
+        min(map(scale.call_ms, operations)), max(ends), [bisect_left(shown, index) for index in indexes]
+    )
 
 
-def _fault(row: FaultRow) -> FaultPeriod:
+def _build_fault_period(row: FaultRow) -> FaultPeriod:
     end_ms = None if row.end is None else 1000 * row.end
-    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, words(row.evidence or "none"))
+    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, format_evidence(row.evidence or "none"))
 
 
-def _nodes(directory: Path, results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[NodeTimeline]:
+def _read_node_timelines(
+    directory: Path, results: SavedResults | None, faults: Sequence[FaultPeriod]
+) -> list[NodeTimeline]:
     """Return the nodes that have traces."""
     origin = results.origin if results else None
     traces = node_files(directory, "trace.jsonl")
-    clocks = {path.parent.name: _clocks(path.parent.name, faults) for path in traces}
-    found = (node(path.parent.name, path, origin, clocks[path.parent.name]) for path in traces)
-    return [one for one in found if one is not None]
+    clocks = {path.parent.name: _find_clock_errors(path.parent.name, faults) for path in traces}
+    timelines = (read_node_timeline(path.parent.name, path, origin, clocks[path.parent.name]) for path in traces)
+    return [node_timeline for node_timeline in timelines if node_timeline is not None]
 
 
-def _clocks(name: str, faults: Sequence[FaultPeriod]) -> list[ClockErrorPeriod]:
-    """Return when the clock of a node was wrong, and by how much. A clock fault's target is `n1 -19.529 s; n2 ...`."""
+def _find_clock_errors(name: str, faults: Sequence[FaultPeriod]) -> list[ClockErrorPeriod]:
+    """Return the periods in which a node's clock was offset.
+
+    The offsets are parsed from the stored target of each clock fault, which has the form `n1 -19.529 s; n2 ...`.
+    """
     changes = [(fault, part.partition(" ")) for fault in faults for part in fault.target.split("; ")]
     return [
         ClockErrorPeriod(fault.begin_ms, fault.end_ms, change)
-        for fault, (who, _, change) in changes
-        if fault.request.startswith("clock") and who == name
+        for fault, (target, _, change) in changes
+        if fault.request.startswith("clock") and target == name
     ]
 
 
-def _notes(history: History, data: PageData) -> list[str]:
-    """Return what the reader must know about the history, and about what is left out."""
+def _collect_notes(history: History, data: PageData) -> list[str]:
+    """Return notes about the history, and about data that the page omits."""
     notes = [history.note] if history.note else []
     if len(data.operations.call_us) < len(history):
         shown = f"{len(data.operations.call_us):,} of {len(history):,}"
@@ -319,17 +356,17 @@ def _notes(history: History, data: PageData) -> list[str]:
     return notes
 
 
-def _setting(counts: Mapping[Any, int], test: SavedTest) -> str:
+def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
     """Return the test in one line: `Tested: the built-in Raft, workload set, 5 sim nodes, seed 7; 9 operations`."""
     system = subject(test.system, test.mutant) if test.system else "unknown system"
     by_status = {status: counts.get(status, 0) for status in STATUSES}
     outcomes = ", ".join(f"{count:,} {status}" for status, count in by_status.items() if count)
-    where = f"{test.node_count} {test.environment} nodes, seed {test.seed}"
-    what = f"{system}, workload {test.workload or 'unknown'}, {where}"
-    return f"Tested: {what}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
+    cluster = f"{test.node_count} {test.environment} nodes, seed {test.seed}"
+    description = f"{system}, workload {test.workload or 'unknown'}, {cluster}"
+    return f"Tested: {description}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
 
 
-def _commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
+def _suggest_commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
     commands = [("check again", f"splitbrain check {shell(str(directory))}")]
     if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
         commands.insert(0, ("run again", results.command))
@@ -338,39 +375,49 @@ def _commands(directory: Path, results: SavedResults | None, test: SavedTest) ->
     return commands
 
 
-def _evidence(
+def _render_evidence(
     results: SavedResults | None,
     example: _Example | None,
     history: History,
     data: PageData,
 ) -> str:
+    """Render the section that explains the verdict: the counterexample, or else the first check with that verdict."""
     if example is not None and data.window is not None:
-        return counterexample(example, failure_context.during(data.window, data.faults, data.nodes, results))
-    broken = [(name, one) for name, one in results.checks.items() if one.verdict is results.verdict] if results else []
-    if results is None or results.verdict is Verdict.VALID or not broken:
-        return ""
-    name, found = broken[0]
-    if name == "recovery":
-        failed = [one for one in history.operations[-1000:] if one.status != "ok"][-_FAILED_OPERATIONS:]
-        return not_served(
-            failure_context.standstill(history.operations, Scale.of(history), data.faults, data.nodes), failed
+        return render_counterexample(
+            example, failure_context.describe_period(data.window, data.faults, data.nodes, results)
         )
-    return other(name, found.reason, found.detail)
+    deciding = (
+        [(name, check) for name, check in results.checks.items() if check.verdict is results.verdict] if results else []
+    )
+    if results is None or results.verdict is Verdict.VALID or not deciding:
+        return ""
+    name, first_check = deciding[0]
+    if name == "recovery":
+        failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
+        return render_liveness_failure(
+            failure_context.describe_liveness_failure(
+                history.operations, TimeScale.from_history(history), data.faults, data.nodes
+            ),
+            failed,
+        )
+    return render_failed_check(name, first_check.reason, first_check.detail)
 
 
-def _other_evidence(results: SavedResults | None) -> str:
+def _render_other_violations(results: SavedResults | None) -> str:
     """Return a section for each failure after the first, including those of other checks."""
     return (
-        "".join(also_found(failure.reason, failure.detail) for failure in results.further_failures) if results else ""
+        "".join(render_additional_violation(failure.reason, failure.detail) for failure in results.further_failures)
+        if results
+        else ""
     )
 
 
-def _tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
+def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
     if results is None:
         return []
-    checks = [(name, one.verdict, one.reason) for name, one in results.checks.items()]
+    checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
     rows = [
-        (_seconds(fault.begin_ms), _seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
+        (_format_seconds(fault.begin_ms), _format_seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
         for fault in faults
     ]
     return [
@@ -379,5 +426,5 @@ def _tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list
     ]
 
 
-def _seconds(ms: float | None) -> str:
+def _format_seconds(ms: float | None) -> str:
     return "" if ms is None else f"{ms / 1000:.1f} s"

@@ -1,6 +1,6 @@
-"""Operations as columns, small enough for a page.
+"""Encode operations as columns that are small enough to embed in a page.
 
-A long history is thinned: everything around the counterexample is kept, and every n-th of the other operations.
+A long history is sampled: the operations around the counterexample are all kept, and every n-th of the others.
 """
 
 from __future__ import annotations
@@ -14,93 +14,96 @@ from splitbrain.checkers.history.display_times import MIN_NANOSECOND_SPAN
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.page.data import OperationColumns
 
-MOST_OPERATIONS = 100_000
-_MOST_CHARACTERS = 200
-_STATUS = {"ok": 0, "fail": 1, "info": 2}
+MAX_OPERATIONS = 100_000
+_MAX_TEXT_LENGTH = 200
+_STATUS_CODES = {"ok": 0, "fail": 1, "info": 2}
 
 
-class Scale(NamedTuple):
+class TimeScale(NamedTuple):
     """Converts the times of a history to milliseconds. Without times, the order of events is used."""
 
     start: float
     per_ms: float
-    timed: bool
+    is_timed: bool
 
     @classmethod
-    def of(cls, history: History) -> Scale:
+    def from_history(cls, history: History) -> TimeScale:
         """Return the scale of a history whose times are in nanoseconds, or in any unit of its own."""
         if not len(history):
-            return cls(0, 1, timed=False)
+            return cls(0, 1, is_timed=False)
         first, last = history.operations[0], history.operations[-1]
         if first.call_time is None or last.call_time is None:
-            return cls(0, 1, timed=False)
+            return cls(0, 1, is_timed=False)
         in_ns = isinstance(last.call_time, int) and last.call_time - first.call_time >= MIN_NANOSECOND_SPAN
-        return cls(min(first.call_time, 0) if in_ns else first.call_time, 1e6 if in_ns else 1, timed=in_ns)
+        return cls(min(first.call_time, 0) if in_ns else first.call_time, 1e6 if in_ns else 1, is_timed=in_ns)
 
-    def ms(self, moment: float) -> float:
+    def to_ms(self, time: float) -> float:
         """Return a time of the history, or a rank if it has no times, in milliseconds."""
-        return (moment - self.start) / self.per_ms
+        return (time - self.start) / self.per_ms
 
-    def all_ms(self, moments: Iterable[float]) -> list[float]:
-        """Return the same for many, fast."""
+    def to_ms_list(self, times: Iterable[float]) -> list[float]:
+        """Convert many times at once, faster than calling `to_ms` for each."""
         start, per_ms = self.start, self.per_ms
-        return [(moment - start) / per_ms for moment in moments]
+        return [(time - start) / per_ms for time in times]
 
-    def call_ms(self, one: Operation) -> float:
-        return self.ms(one.call_time) if self.timed and one.call_time is not None else float(one.call_rank)
+    def call_ms(self, op: Operation) -> float:
+        return self.to_ms(op.call_time) if self.is_timed and op.call_time is not None else float(op.call_rank)
 
-    def return_ms(self, one: Operation) -> float | None:
-        if not one.returned:
+    def return_ms(self, op: Operation) -> float | None:
+        if not op.returned:
             return None
-        return self.ms(one.return_time) if self.timed and one.return_time is not None else float(one.return_rank)
+        return self.to_ms(op.return_time) if self.is_timed and op.return_time is not None else float(op.return_rank)
 
 
-def thinned(count: int, centre: int | None, always: Sequence[int] = (), most: int = MOST_OPERATIONS) -> Sequence[int]:
-    """Return the places to keep of `count` operations: half of them around `centre`, the others evenly spread.
+def sample_indexes(
+    count: int, centre: int | None, required: Sequence[int] = (), limit: int = MAX_OPERATIONS
+) -> Sequence[int]:
+    """Choose about `limit` of `count` indexes: half of them around `centre`, and the others evenly spaced.
 
-    Those in `always` are kept in any case.
+    The indexes in `required` are always included.
     """
-    if count <= most:
+    if count <= limit:
         return range(count)
-    near = range(0) if centre is None else range(max(0, centre - most // 4), min(count, centre + most // 4))
-    stride = -(-count // (most - len(near)))
-    return sorted({*near, *always, *range(0, count, stride)})
+    near = range(0) if centre is None else range(max(0, centre - limit // 4), min(count, centre + limit // 4))
+    stride = -(-count // (limit - len(near)))
+    return sorted({*near, *required, *range(0, count, stride)})
 
 
-class _Texts:
-    """Numbers for texts, each kept once."""
+class _StringTable:
+    """A table of distinct strings, each truncated to `_MAX_TEXT_LENGTH`."""
 
     def __init__(self) -> None:
-        self.numbers: dict[str, int] = {}
-        self._known: dict[str, int] = {}
+        self.indexes: dict[str, int] = {}
+        self._cache: dict[str, int] = {}
 
-    def number(self, text: str) -> int:
+    def intern(self, text: str) -> int:
+        """Return the index of the string, adding it if it is new. The empty string has index -1."""
         if not text:
             return -1
-        number = self._known.get(text)
-        if number is None:
-            number = self._known[text] = self.numbers.setdefault(short(text, _MOST_CHARACTERS), len(self.numbers))
-        return number
+        index = self._cache.get(text)
+        if index is None:
+            index = self._cache[text] = self.indexes.setdefault(short(text, _MAX_TEXT_LENGTH), len(self.indexes))
+        return index
 
 
-def columns(operations: Iterable[Operation], scale: Scale) -> OperationColumns:
-    """Return the columns of these operations, which are in order of their calls."""
-    texts = _Texts()
-    made = OperationColumns()
-    before_us = 0
-    for one in operations:
-        call_us = max(before_us, round(scale.call_ms(one) * 1000))
-        return_ms = scale.return_ms(one)
-        made.call_us.append(call_us - before_us)
-        made.took_us.append(-1 if return_ms is None else max(0, round(return_ms * 1000) - call_us))
-        made.process.append(texts.number(str(one.process)))
-        made.f.append(texts.number(str(one.f)))
-        made.key.append(texts.number("" if one.key is None else str(one.key)))
-        made.status.append(_STATUS[one.status])
-        made.argument.append(texts.number(format_argument(one.f, None, one.value).strip()))
-        made.answer.append(texts.number(format_outcome(one).strip()))
-        made.line.append(one.line)
-        made.return_line.append(one.return_line)
-        before_us = call_us
-    made.texts.extend(texts.numbers)
-    return made
+def encode_columns(operations: Iterable[Operation], scale: TimeScale) -> OperationColumns:
+    """Encode operations, which must be sorted by their calls."""
+    texts = _StringTable()
+    columns = OperationColumns()
+    previous_us = 0
+    for op in operations:
+        call_us = max(previous_us, round(scale.call_ms(op) * 1000))
+        return_ms = scale.return_ms(op)
+        columns.call_us.append(call_us - previous_us)
+        columns.took_us.append(-1 if return_ms is None else max(0, round(return_ms * 1000) - call_us))
+        columns.process.append(texts.intern(str(op.process)))
+        columns.f.append(texts.intern(str(op.f)))
+        columns.key.append(texts.intern("" if op.key is None else str(op.key)))
+        columns.status.append(_STATUS_CODES[op.status])
+        columns.argument.append(texts.intern(format_argument(op.f, None, op.value).strip()))
+        columns.answer.append(texts.intern(format_outcome(op).strip()))
+        columns.line.append(op.line)
+        columns.return_line.append(op.return_line)
+        previous_us = call_us
+    columns.texts.extend(texts.indexes)
+    return columns

@@ -10,10 +10,10 @@ import msgspec
 
 
 class OperationColumns(msgspec.Struct, frozen=True):
-    """Operations in order of their calls, with a list for each field. Texts are indexes into `texts`, -1 for none.
+    """Operations in call order, with one list per field. Strings are stored as indexes into `texts`, or -1 if absent.
 
     `call_us` is the time since the previous call. `took_us` is -1 if the operation never returned. `status` is 0 for
-    ok, 1 for fail, 2 for info.
+    ok, 1 for fail, and 2 for info.
     """
 
     call_us: list[int] = []
@@ -56,14 +56,16 @@ class Period(msgspec.Struct, frozen=True):
 
 
 class FaultPeriod(Period, frozen=True):
-    """A fault: the request as `--nemesis` takes it, what it hit, and the evidence."""
+    """The period of a fault, with its request in the syntax of `--nemesis`, its target, and the evidence that it
+    occurred.
+    """
 
     request: str
     target: str
     evidence: str
 
 
-class Window(Period, frozen=True):
+class CounterexamplePeriod(Period, frozen=True):
     """The period of the counterexample, and the indexes of its operations on the page."""
 
     operations: Sequence[int]
@@ -85,7 +87,7 @@ Point = tuple[float, int]
 
 
 class NodeTimeline(msgspec.Struct, frozen=True):
-    """One node over time, according to its trace. `lives` are the periods between its starts."""
+    """The timeline of a node, from its trace. `lives` are its periods of uptime, and `reigns` its terms as leader."""
 
     name: str
     lives: Sequence[Period]
@@ -97,7 +99,7 @@ class NodeTimeline(msgspec.Struct, frozen=True):
 
 
 class PageData(msgspec.Struct, frozen=True):
-    """Everything that is drawn. `workers` is the number of client workers, if known: it maps processes to workers."""
+    """The data of all charts. `window` is the counterexample, and `workers` the number of client workers, if known."""
 
     begin_ms: float
     end_ms: float
@@ -108,4 +110,4 @@ class PageData(msgspec.Struct, frozen=True):
     rates: Series
     faults: Sequence[FaultPeriod]
     nodes: Sequence[NodeTimeline]
-    window: Window | None
+    window: CounterexamplePeriod | None

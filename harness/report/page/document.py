@@ -1,7 +1,7 @@
-"""The report page as HTML: texts, the picture of the counterexample, and the data and script that draw the charts.
+"""Render the page of a run: its text, the diagram of the counterexample, and the data and scripts for its charts.
 
-Whatever comes from a run is untrusted. Texts are escaped by `text`, data by `_json`, and the script only writes text
-nodes.
+The content of a run is untrusted. Strings are escaped by `escape_html` and data by `_encode_json`, and the scripts only
+create text nodes.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness.report import html
-from splitbrain.harness.report.html import Table, asset, section, table, text
+from splitbrain.harness.report.html import Table, escape_html, read_asset, render_section, render_table_section
 from splitbrain.harness.report.page.data import PageData
 
 
 class Chart(NamedTuple):
-    """A chart of the page, drawn by the script of the same name; left out if `is_shown` says so."""
+    """A chart of the page, drawn by the script of the same name. It is omitted if `is_shown` returns False."""
 
     name: str
     title: str
@@ -28,7 +28,7 @@ class Chart(NamedTuple):
 
 
 CHARTS = (
-    Chart("faults", "Faults", "When each fault was in force, shaded in every chart", lambda data: bool(data.faults)),
+    Chart("faults", "Faults", "When each fault was active, shaded in every chart", lambda data: bool(data.faults)),
     Chart("timeline", "Operations", "Every operation as a bar", scrolls=True),
     Chart("latency", "Latency", "How long each operation took, with the median and the slowest 5 % and 1 %"),
     Chart("rate", "Rate", "Operations per second: ok above the line, fail and info below it"),
@@ -64,38 +64,38 @@ class PageText(NamedTuple):
     timeline: str = ""
 
 
-def document(story: PageText, data: PageData) -> str:
+def render_run_page(content: PageText, data: PageData) -> str:
     """Return the whole page."""
     jump = '<button type="button" id="jump" title="Show the counterexample (c)">counterexample</button>'
-    return html.document(
-        title=story.title,
-        verdict=story.verdict,
-        heading=story.heading,
-        sentence=story.sentence,
-        notes=story.notes,
-        known=story.commands,
-        main=Template(asset("page/charts.html")).substitute(
-            evidence=story.evidence + story.timeline,
+    return html.render_document(
+        title=content.title,
+        verdict=content.verdict,
+        heading=content.heading,
+        sentence=content.sentence,
+        notes=content.notes,
+        commands=content.commands,
+        main=Template(read_asset("page/charts.html")).substitute(
+            evidence=content.evidence + content.timeline,
             jump=jump if data.window else "",
-            charts="".join(_chart(chart) for chart in CHARTS if chart.is_shown(data)),
-            tables="".join([*map(table, story.tables), *map(_log, story.logs)]),
-            data=_json(data),
+            charts="".join(_render_chart(chart) for chart in CHARTS if chart.is_shown(data)),
+            tables="".join([*map(render_table_section, content.tables), *map(_render_log, content.logs)]),
+            data=_encode_json(data),
         ),
         scripts=_SCRIPTS,
     )
 
 
-def _json(data: PageData) -> str:
-    """Return the data as JSON that cannot close the element around it."""
+def _encode_json(data: PageData) -> str:
+    """Encode the data as JSON that cannot close the enclosing script element."""
     return msgspec.json.encode(data).decode().replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")
 
 
-def _chart(chart: Chart) -> str:
+def _render_chart(chart: Chart) -> str:
     canvas = f'<canvas id="{chart.name}" tabindex="0" role="img" aria-label="{chart.description}"></canvas>'
     inner = f'<div class="scroll"><div>{canvas}</div></div>' if chart.scrolls else canvas
     return f"<h3>{chart.title} <small>{chart.description}</small></h3>{inner}"
 
 
-def _log(log: LogExcerpt) -> str:
-    lines = "\n".join(map(text, log.lines))
-    return section(log.title, f'<pre tabindex="0">{lines}</pre>')
+def _render_log(log: LogExcerpt) -> str:
+    lines = "\n".join(map(escape_html, log.lines))
+    return render_section(log.title, f'<pre tabindex="0">{lines}</pre>')

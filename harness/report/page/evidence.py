@@ -1,6 +1,6 @@
-"""The section of the page that explains the verdict: a counterexample, or a check that failed.
+"""Render the section of the page that explains the verdict: a counterexample, or a failed check.
 
-Returns HTML with all texts escaped.
+All functions return HTML in which every string is escaped.
 """
 
 from __future__ import annotations
@@ -11,103 +11,113 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
 from splitbrain.checkers.svg.cycle import cycle_svg
 from splitbrain.checkers.svg.history import STYLE, WIDTH, picture
-from splitbrain.harness.report.html import rows_of, text
-from splitbrain.harness.report.page.failure_context import Circumstance
+from splitbrain.harness.report.html import escape_html, render_table
+from splitbrain.harness.report.page.failure_context import ContextItem
 from splitbrain.harness.run.timeline import TimelineEntry
 
-_MOST_STEPS_SHOWN = 30
-_MOST_STATES_SHOWN = 5
+_MAX_STEPS_SHOWN = 30
+_MAX_STATES_SHOWN = 5
 _NOTATION = '<p class="note">An operation is written as process: name [key] argument -&gt; result @version.</p>'
 
 
-def counterexample(example: Counterexample | IsolationAnomaly, scene: Sequence[Circumstance]) -> str:
-    """Return the section for a history that is not linearizable. `scene` says what went on at that time."""
+def render_counterexample(example: Counterexample | IsolationAnomaly, context: Sequence[ContextItem]) -> str:
+    """Render a counterexample or an isolation anomaly. `context` describes the faults and leaders at that time."""
     if isinstance(example, IsolationAnomaly):
-        return _anomaly(example, scene)
+        return _render_anomaly(example, context)
     drawing = picture(example)
-    view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{text(example.sentence)}"'
-    key = "" if example.key is None else f" of key {text(example.key)}"
-    many = f"{example.size} of {example.operations} operations{key}"
-    return _section(
-        f"Counterexample: {many} contradict each other",
-        _scene(scene),
+    view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{escape_html(example.sentence)}"'
+    key = "" if example.key is None else f" of key {escape_html(example.key)}"
+    size = f"{example.size} of {example.operations} operations{key}"
+    return _render_section(
+        f"Counterexample: {size} contradict each other",
+        _render_context(context),
         _NOTATION,
         f'<style>{STYLE}</style><div class="wide" tabindex="0"><svg class="violation" {view}>{drawing.svg}</svg></div>',
-        _left_out(example),
-        _steps(example),
-        _cycle(example.cycle),
+        _render_omission_note(example),
+        _render_linearization(example),
+        _render_cycle(example.cycle),
     )
 
 
-def _anomaly(anomaly: IsolationAnomaly, scene: Sequence[Circumstance]) -> str:
-    return _section(
-        f"Anomaly: {text(anomaly.title)}",
-        _scene([*scene, Circumstance("Rules out", text(", ".join(anomaly.rules_out)))]),
+def _render_anomaly(anomaly: IsolationAnomaly, context: Sequence[ContextItem]) -> str:
+    return _render_section(
+        f"Anomaly: {escape_html(anomaly.title)}",
+        _render_context([*context, ContextItem("Rules out", escape_html(", ".join(anomaly.rules_out)))]),
         f'<div class="wide" tabindex="0">{cycle_svg(anomaly)}</div>',
-        f'<details><summary>As text</summary><pre tabindex="0">{_lines(anomaly.table())}</pre></details>',
+        f'<details><summary>As text</summary><pre tabindex="0">{_escape_lines(anomaly.table())}</pre></details>',
     )
 
 
-def not_served(scene: Sequence[Circumstance], failed: Sequence[Operation]) -> str:
+def render_liveness_failure(context: Sequence[ContextItem], failed: Sequence[Operation]) -> str:
     """Return the section for a cluster that did not recover, with the last operations that failed."""
-    rows = "".join(f"<li>{text(one)}</li>" for one in failed)
+    rows = "".join(f"<li>{escape_html(op)}</li>" for op in failed)
     operations = f"<p>The last operations that failed:</p><ul>{rows}</ul>" if rows else ""
-    return _section("No progress after the last fault was healed", _scene(scene), operations)
+    return _render_section("No progress after the last fault was healed", _render_context(context), operations)
 
 
-def other(check: str, reason: str, detail: str) -> str:
+def render_failed_check(check: str, reason: str, detail: str) -> str:
     """Return the section for any other check that failed."""
-    lines = f'<pre tabindex="0">{_lines(detail)}</pre>' if detail else ""
-    return _section(f"Check {check} failed", f"<p>{text(reason)}</p>", lines)
+    lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
+    return _render_section(f"Check {check} failed", f"<p>{escape_html(reason)}</p>", lines)
 
 
-def also_found(reason: str, detail: str) -> str:
+def render_additional_violation(reason: str, detail: str) -> str:
     """Return the section for a violation besides the first."""
-    return _section("Another kind of violation", f"<p>{text(reason)}</p>", f'<pre tabindex="0">{_lines(detail)}</pre>')
+    return _render_section(
+        "Another kind of violation", f"<p>{escape_html(reason)}</p>", f'<pre tabindex="0">{_escape_lines(detail)}</pre>'
+    )
 
 
-def timeline_section(moments: Sequence[TimelineEntry]) -> str:
+def render_timeline(entries: Sequence[TimelineEntry]) -> str:
     """Return the section with the timeline of a failing run, the evidence in bold; nothing without one."""
     rows = [
-        [f"{one.time_s:.3f} s", one.kind, f"<strong>{text(one.text)}</strong>" if one.is_evidence else text(one.text)]
-        for one in moments
+        [
+            f"{entry.time_s:.3f} s",
+            entry.kind,
+            f"<strong>{escape_html(entry.text)}</strong>" if entry.is_evidence else escape_html(entry.text),
+        ]
+        for entry in entries
     ]
-    return _section("Timeline", rows_of(("time", "kind", "what happened"), rows)) if rows else ""
+    return _render_section("Timeline", render_table(("time", "kind", "what happened"), rows)) if rows else ""
 
 
-def _section(title: str, *parts: str) -> str:
+def _render_section(title: str, *parts: str) -> str:
     return f'<section class="evidence"><h2>{title}</h2>{"".join(parts)}</section>'
 
 
-def _lines(detail: str) -> str:
-    return "\n".join(map(text, detail.splitlines()))
+def _escape_lines(detail: str) -> str:
+    return "\n".join(map(escape_html, detail.splitlines()))
 
 
-def _scene(scene: Iterable[Circumstance]) -> str:
-    return f'<dl class="scene">{"".join(f"<dt>{name}</dt><dd>{html}</dd>" for name, html in scene)}</dl>'
+def _render_context(context: Iterable[ContextItem]) -> str:
+    return f'<dl class="scene">{"".join(f"<dt>{name}</dt><dd>{html}</dd>" for name, html in context)}</dl>'
 
 
-def _left_out(example: Counterexample) -> str:
+def _render_omission_note(example: Counterexample) -> str:
     if not example.left_out:
         return ""
     return f'<p class="note">Only the first and the last are shown; {example.left_out} others are left out.</p>'
 
 
-def _steps(example: Counterexample) -> str:
-    """Return the longest legal order of the operations, with the state after each, and what blocks it."""
-    order, shown = example.order, example.states[:_MOST_STATES_SHOWN]
+def _render_linearization(example: Counterexample) -> str:
+    """Render the longest legal order of the operations, the state after each, and the operation that cannot follow."""
+    order, shown = example.order, example.states[:_MAX_STATES_SHOWN]
     steps = "".join(
-        f"<li>{text(example.window[one.operation].text)}, which leaves {text(one.leaves)}</li>"
-        for one in order[:_MOST_STEPS_SHOWN]
+        f"<li>{escape_html(example.window[step.operation].text)}, which leaves {escape_html(step.leaves)}</li>"
+        for step in order[:_MAX_STEPS_SHOWN]
     )
-    more = f"<p>... and {len(order) - _MOST_STEPS_SHOWN} more</p>" if len(order) > _MOST_STEPS_SHOWN else ""
+    more = f"<p>... and {len(order) - _MAX_STEPS_SHOWN} more</p>" if len(order) > _MAX_STEPS_SHOWN else ""
     others = f" and {example.state_count - len(shown)} more" if example.state_count > len(shown) else ""
-    states = f" The only possible states were {text(', '.join(shown))}{others}." if shown else ""
-    first = f'<p>The longest legal order of these operations is:</p><ol class="order">{steps}</ol>{more}<p>Then '
-    return f"{first if order else '<p>'}<strong>{text(example.blocked.text)}</strong> cannot be placed.{states}</p>"
+    states = f" The only possible states were {escape_html(', '.join(shown))}{others}." if shown else ""
+    prefix = f'<p>The longest legal order of these operations is:</p><ol class="order">{steps}</ol>{more}<p>Then '
+    blocked = escape_html(example.blocked.text)
+    return f"{prefix if order else '<p>'}<strong>{blocked}</strong> cannot be placed.{states}</p>"
 
 
-def _cycle(found: Sequence[Precedence]) -> str:
+def _render_cycle(cycle: Sequence[Precedence]) -> str:
     """Return the cycle of values that would each have to precede the next, if there is one."""
-    rows = "".join(f"<li>{text(one.before)} before {text(one.after)}: {text(one.why)}</li>" for one in found)
+    rows = "".join(
+        f"<li>{escape_html(edge.before)} before {escape_html(edge.after)}: {escape_html(edge.why)}</li>"
+        for edge in cycle
+    )
     return f"<p>The order of the values is a cycle:</p><ul>{rows}</ul>" if rows else ""

@@ -1,4 +1,4 @@
-"""What went on around a failure: faults, leaders, broken rules, and when the cluster last made progress. Pure."""
+"""Describe the context of a failure: active faults, leaders, other failed checks, and the cluster's last progress."""
 
 from __future__ import annotations
 
@@ -8,74 +8,80 @@ from typing import NamedTuple
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.catalogue.saved_run import SavedResults
-from splitbrain.harness.report.html import text
-from splitbrain.harness.report.page.columns import Scale
+from splitbrain.harness.report.html import escape_html
+from splitbrain.harness.report.page.columns import TimeScale
 from splitbrain.harness.report.page.data import FaultPeriod, NodeTimeline, Period
 
-_MOST_FAULTS = 6
+_MAX_FAULTS_SHOWN = 6
 
 
-class Circumstance(NamedTuple):
-    """One line: what it is about, and HTML made from escaped texts."""
+class ContextItem(NamedTuple):
+    """One line of context: a label, and HTML in which every string is escaped."""
 
     name: str
     html: str
 
 
-def during(
+def describe_period(
     period: Period, faults: Sequence[FaultPeriod], nodes: Sequence[NodeTimeline], results: SavedResults | None
-) -> list[Circumstance]:
-    """Return what was in force in that period, and which other rules the run broke."""
-    found = [Circumstance("Faults in force", _in_force(period, faults))]
-    if leaders := _leaders(period, nodes):
-        found.append(Circumstance("Leaders", text(leaders)))
-    broken = results.checks.items() if results else ()
-    rules = [one.reason for name, one in broken if one.verdict is Verdict.INVALID and name != "linearizable"]
-    return found + [Circumstance("Rule broken", text(rule)) for rule in rules]
+) -> list[ContextItem]:
+    """Describe the faults and leaders during a period, and the run's failed checks other than linearizability."""
+    items = [ContextItem("Active faults", _render_active_faults(period, faults))]
+    if leaders := _format_leaders(period, nodes):
+        items.append(ContextItem("Leaders", escape_html(leaders)))
+    checks = results.checks.items() if results else ()
+    rules = [check.reason for name, check in checks if check.verdict is Verdict.INVALID and name != "linearizable"]
+    return items + [ContextItem("Failed check", escape_html(rule)) for rule in rules]
 
 
-def standstill(
-    operations: Sequence[Operation], scale: Scale, faults: Sequence[FaultPeriod], nodes: Sequence[NodeTimeline]
-) -> list[Circumstance]:
-    """Return when a cluster that did not recover last served anybody, and what had happened before."""
-    place = next((at for at in reversed(range(len(operations))) if operations[at].status == "ok"), -1)
-    served, later = operations[place] if place >= 0 else None, len(operations) - place - 1
-    found = []
-    if served is None:
-        found.append(Circumstance("Last success", f"none: all {later:,} operations failed"))
+def describe_liveness_failure(
+    operations: Sequence[Operation], scale: TimeScale, faults: Sequence[FaultPeriod], nodes: Sequence[NodeTimeline]
+) -> list[ContextItem]:
+    """Describe the last successful operation, the last commit and the last faults of a cluster that did not recover."""
+    last_ok_index = next((index for index in reversed(range(len(operations))) if operations[index].status == "ok"), -1)
+    last_ok, later = operations[last_ok_index] if last_ok_index >= 0 else None, len(operations) - last_ok_index - 1
+    items = []
+    if last_ok is None:
+        items.append(ContextItem("Last success", f"none: all {later:,} operations failed"))
     elif later:
-        when = _seconds(scale.return_ms(served) or 0.0)
-        found.append(Circumstance("Last success", f"{text(served)}, at {when}; all {later:,} after it failed"))
+        when = _format_seconds(scale.return_ms(last_ok) or 0.0)
+        items.append(ContextItem("Last success", f"{escape_html(last_ok)}, at {when}; all {later:,} after it failed"))
     commits = [node.commit[-1] for node in nodes if node.commit]
     if commits:
         when_ms, entry = min(commits, key=lambda point: (-point[1], point[0]))
-        found.append(Circumstance("Last commit", f"entry {entry:,}, at {_seconds(when_ms)}"))
-        found.append(Circumstance("Leaders since then", text(_leaders(Period(when_ms, None), nodes) or "none")))
-    return [*found, Circumstance("Last faults", _faults(faults[-3:], with_times=True))]
+        items.append(ContextItem("Last commit", f"entry {entry:,}, at {_format_seconds(when_ms)}"))
+        items.append(
+            ContextItem("Leaders since then", escape_html(_format_leaders(Period(when_ms, None), nodes) or "none"))
+        )
+    return [*items, ContextItem("Last faults", _render_faults(faults[-3:], with_times=True))]
 
 
-def _in_force(period: Period, faults: Sequence[FaultPeriod]) -> str:
-    """Return the faults of that period or, if there were none, the one before: its effects may have come to light."""
-    found = [one for one in faults if one.overlaps(period)]
-    earlier = [one for one in faults if one.end_ms is not None and one.end_ms < period.begin_ms]
-    if found or not earlier:
-        return _faults(found)
-    return f"none; the last was {_faults([max(earlier, key=lambda one: one.end_ms or 0.0)], with_times=True)}"
+def _render_active_faults(period: Period, faults: Sequence[FaultPeriod]) -> str:
+    """Render the faults that were active in a period, or else the previous fault, whose effects may be delayed."""
+    active = [fault for fault in faults if fault.overlaps(period)]
+    earlier = [fault for fault in faults if fault.end_ms is not None and fault.end_ms < period.begin_ms]
+    if active or not earlier:
+        return _render_faults(active)
+    return (
+        f"none; the last was {_render_faults([max(earlier, key=lambda fault: fault.end_ms or 0.0)], with_times=True)}"
+    )
 
 
-def _leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
-    reigns = [(reign.term, node.name) for node in nodes for reign in node.reigns if reign.overlaps(period)]
-    return ", ".join(f"{name} in term {term}" for term, name in sorted(reigns))
+def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
+    terms = [
+        (leadership.term, node.name) for node in nodes for leadership in node.reigns if leadership.overlaps(period)
+    ]
+    return ", ".join(f"{name} in term {term}" for term, name in sorted(terms))
 
 
-def _faults(faults: Sequence[FaultPeriod], with_times: bool = False) -> str:
+def _render_faults(faults: Sequence[FaultPeriod], with_times: bool = False) -> str:
     listed = []
-    for fault in faults[:_MOST_FAULTS]:
-        times = f" ({_seconds(fault.begin_ms)} to {_seconds(fault.end_ms)})" if with_times else ""
-        listed.append(f"<strong>{text(fault.request)}</strong> {text(fault.target)}{times}")
-    more = f"; and {len(faults) - _MOST_FAULTS} more" if len(faults) > _MOST_FAULTS else ""
+    for fault in faults[:_MAX_FAULTS_SHOWN]:
+        times = f" ({_format_seconds(fault.begin_ms)} to {_format_seconds(fault.end_ms)})" if with_times else ""
+        listed.append(f"<strong>{escape_html(fault.request)}</strong> {escape_html(fault.target)}{times}")
+    more = f"; and {len(faults) - _MAX_FAULTS_SHOWN} more" if len(faults) > _MAX_FAULTS_SHOWN else ""
     return "; ".join(listed) + more if listed else "none"
 
 
-def _seconds(ms: float | None) -> str:
+def _format_seconds(ms: float | None) -> str:
     return "the end" if ms is None else f"{ms / 1000:.1f} s"

@@ -1,4 +1,4 @@
-"""Each Raft node over time, from its trace: when it ran, when it led, and its committed and applied entries."""
+"""Build the timeline of a Raft node from its trace: uptime, leadership, and committed and applied entries."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import msgspec
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.report.page.data import ClockErrorPeriod, Leadership, NodeTimeline, Period, Point
 
-VIRTUAL = "virtual"
+VIRTUAL_CLOCK = "virtual"
 """The name of the simulator's clock in traces."""
 
-_MOST_POINTS = 300
+_MAX_POINTS = 300
 
 
-class _Record(msgspec.Struct, frozen=True, gc=False):
-    """The part of a trace record that is drawn."""
+class _TraceEvent(msgspec.Struct, frozen=True, gc=False):
+    """The fields of a trace event that the chart uses."""
 
     term: int
     role: str
@@ -28,66 +28,68 @@ class _Record(msgspec.Struct, frozen=True, gc=False):
     clock: str | None = None
 
 
-_decode = msgspec.json.Decoder(_Record).decode
+_decode = msgspec.json.Decoder(_TraceEvent).decode
 
 
-def node(name: str, trace: Path, origin: Origin | None, clocks: Sequence[ClockErrorPeriod]) -> NodeTimeline | None:
-    """Return the node over time; None if the trace has no times that can be related to those of the run.
+def read_node_timeline(
+    name: str, trace: Path, origin: Origin | None, clocks: Sequence[ClockErrorPeriod]
+) -> NodeTimeline | None:
+    """Return a node's timeline, or None if the times in its trace cannot be related to the run's clock.
 
-    `origin` is that of the run; None for a simulated run, whose traces have the same times as its history.
+    `origin` is the start of the run. It is None for a simulated run, whose traces use the same clock as its history.
     """
-    clock, start_ns = (origin.clock, origin.monotonic_ns) if origin else (VIRTUAL, 0)
-    lives: list[Period] = []
-    reigns: list[Leadership] = []
-    terms, commit, applied = _Steps(), _Steps(), _Steps()
-    at_ms = 0.0
-    leads: _Record | None = None
-    since_ms = 0.0
-    begun_ms: float | None = None
-    for record in _records(trace):
-        if record.time_ns is None or record.clock not in (None, clock):
+    clock, start_ns = (origin.clock, origin.monotonic_ns) if origin else (VIRTUAL_CLOCK, 0)
+    uptimes: list[Period] = []
+    leaderships: list[Leadership] = []
+    terms, commit, applied = _StepCurve(), _StepCurve(), _StepCurve()
+    previous_ms = 0.0
+    leader_event: _TraceEvent | None = None
+    leader_since_ms = 0.0
+    boot_ms: float | None = None
+    for event in _read_trace(trace):
+        if event.time_ns is None or event.clock not in (None, clock):
             return None
-        now_ms = max(0.0, (record.time_ns - start_ns) / 1e6)
-        starts = record.kind == "boot" or begun_ms is None
-        if starts:
-            if begun_ms is not None:
-                lives.append(Period(begun_ms, at_ms))
-            begun_ms = now_ms
-        if leads and (starts or record.role != "leader" or record.term != leads.term):
-            reigns.append(Leadership(since_ms, at_ms if starts else now_ms, leads.term))
-            leads = None
-        if record.role == "leader" and leads is None:
-            leads, since_ms = record, now_ms
-        terms.add(now_ms, record.term)
-        commit.add(now_ms, record.commit)
-        applied.add(now_ms, record.applied)
-        at_ms = now_ms
-    if begun_ms is None:
+        now_ms = max(0.0, (event.time_ns - start_ns) / 1e6)
+        is_boot = event.kind == "boot" or boot_ms is None
+        if is_boot:
+            if boot_ms is not None:
+                uptimes.append(Period(boot_ms, previous_ms))
+            boot_ms = now_ms
+        if leader_event and (is_boot or event.role != "leader" or event.term != leader_event.term):
+            leaderships.append(Leadership(leader_since_ms, previous_ms if is_boot else now_ms, leader_event.term))
+            leader_event = None
+        if event.role == "leader" and leader_event is None:
+            leader_event, leader_since_ms = event, now_ms
+        terms.add(now_ms, event.term)
+        commit.add(now_ms, event.commit)
+        applied.add(now_ms, event.applied)
+        previous_ms = now_ms
+    if boot_ms is None:
         return None
-    lives.append(Period(begun_ms, None))
-    if leads:
-        reigns.append(Leadership(since_ms, None, leads.term))
-    return NodeTimeline(name, lives, reigns, terms.points, commit.points, applied.points, clocks)
+    uptimes.append(Period(boot_ms, None))
+    if leader_event:
+        leaderships.append(Leadership(leader_since_ms, None, leader_event.term))
+    return NodeTimeline(name, uptimes, leaderships, terms.points, commit.points, applied.points, clocks)
 
 
-class _Steps:
-    """A value over time, thinned for drawing: if there are too many points, every other one is dropped."""
+class _StepCurve:
+    """A step function over time, downsampled for drawing: if it has too many points, every other point is dropped."""
 
     def __init__(self) -> None:
         self.points: list[Point] = []
-        self._apart_ms = 0.0
+        self._min_gap_ms = 0.0
 
     def add(self, now_ms: float, value: int) -> None:
-        if self.points and (value == self.points[-1][1] or now_ms - self.points[-1][0] < self._apart_ms):
+        if self.points and (value == self.points[-1][1] or now_ms - self.points[-1][0] < self._min_gap_ms):
             return
         self.points.append((round(now_ms, 2), value))
-        if len(self.points) > 2 * _MOST_POINTS:
+        if len(self.points) > 2 * _MAX_POINTS:
             self.points = self.points[::2]
-            self._apart_ms = (now_ms - self.points[0][0]) / _MOST_POINTS
+            self._min_gap_ms = (now_ms - self.points[0][0]) / _MAX_POINTS
 
 
-def _records(trace: Path) -> Iterable[_Record]:
-    """Yield the records up to the first unreadable line, such as one cut off by a kill."""
+def _read_trace(trace: Path) -> Iterable[_TraceEvent]:
+    """Yield the trace's events up to the first unreadable line, such as a line truncated by a kill."""
     try:
         with trace.open("rb") as file:
             for line in file:

@@ -1,4 +1,4 @@
-"""When each operation of a history began and ended, and how: a few numbers each, so that there may be millions."""
+"""The start, end and outcome of each operation, in arrays that are compact enough for millions of operations."""
 
 from __future__ import annotations
 
@@ -11,53 +11,54 @@ from math import nan
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation, Status
-from splitbrain.harness.report.page.columns import Scale
+from splitbrain.harness.report.page.columns import TimeScale
 
 Kind = tuple[str, Status]
 
 
 class Spans:
-    """The operations of a history in order of their calls. `kind` has indexes into `kinds`, their names and statuses.
+    """The operations of a history in call order, as parallel arrays.
 
-    Times are in milliseconds; that of an end is NaN if the operation never returned.
+    `kinds` lists the distinct (function, status) pairs, and `kind` has each operation's index into it. Times are in
+    milliseconds. `end_ms` is NaN for an operation that never returned.
     """
 
-    def __init__(self, history: History, scale: Scale) -> None:
-        self.kinds, kind = _kinds(history.operations)
-        calls, returns = _moments(history.operations, scale.timed)
+    def __init__(self, history: History, scale: TimeScale) -> None:
+        self.kinds, kind = _classify_operations(history.operations)
+        calls, returns = _extract_times(history.operations, scale.is_timed)
         self.kind = array("l", kind)
-        self.begin_ms, self.end_ms = array("d", scale.all_ms(calls)), array("d", scale.all_ms(returns))
+        self.begin_ms, self.end_ms = array("d", scale.to_ms_list(calls)), array("d", scale.to_ms_list(returns))
 
     def __len__(self) -> int:
         return len(self.kind)
 
     @property
     def last_ms(self) -> float:
-        """When the last event was."""
+        """The time of the last event."""
         return max(chain(self.begin_ms[-1:], (end for end in self.end_ms if end == end)), default=1.0)
 
     def counts(self) -> Counter[Status]:
         """Return the number of operations by status."""
-        found: Counter[Status] = Counter()
-        for number, count in Counter(self.kind).items():
-            found[self.kinds[number][1]] += count
-        return found
+        by_status: Counter[Status] = Counter()
+        for index, count in Counter(self.kind).items():
+            by_status[self.kinds[index][1]] += count
+        return by_status
 
 
-def _kinds(operations: Sequence[Operation]) -> tuple[list[Kind], list[int]]:
-    """Return the kinds that occur, and the number of each operation's kind."""
+def _classify_operations(operations: Sequence[Operation]) -> tuple[list[Kind], list[int]]:
+    """Return the distinct (function, status) pairs, and each operation's index into them."""
     if isinstance(operations, RecordedOperations):
         return operations.outcomes()
     numbers: dict[Kind, int] = {}
-    kind = [numbers.setdefault((str(one.f), one.status), len(numbers)) for one in operations]
+    kind = [numbers.setdefault((str(op.f), op.status), len(numbers)) for op in operations]
     return list(numbers), kind
 
 
-def _moments(operations: Sequence[Operation], timed: bool) -> tuple[Sequence[float], Sequence[float]]:
-    """Return the calls and the returns, as times or else as ranks."""
+def _extract_times(operations: Sequence[Operation], timed: bool) -> tuple[Sequence[float], Sequence[float]]:
+    """Return the call and return times of the operations, or their ranks if `timed` is false."""
     if isinstance(operations, RecordedOperations):
         return operations.endpoints(timed)
     if not timed:
-        return [one.call_rank for one in operations], [one.return_rank if one.returned else nan for one in operations]
-    calls = [one.call_rank if one.call_time is None else one.call_time for one in operations]
-    return calls, [nan if one.return_time is None else one.return_time for one in operations]
+        return [op.call_rank for op in operations], [op.return_rank if op.returned else nan for op in operations]
+    calls = [op.call_rank if op.call_time is None else op.call_time for op in operations]
+    return calls, [nan if op.return_time is None else op.return_time for op in operations]

@@ -1,11 +1,11 @@
-"""The web application of `splitbrain serve`: what each address answers. Its addresses mirror the store.
+"""The web application of `splitbrain serve`. Its URLs mirror the layout of the store.
 
     /                              runs, with filters                /campaigns     campaigns
     /store/CAMPAIGN/report.html    the page of a campaign            /zip/PATH      a directory as a zip archive
     /store/NAME/TIME/report.html   the page of a run                 /store/PATH    any other file or directory
 
-It only reads. Whoever wrote the store may be hostile, so browsers are told to treat its pages as strangers: they run
-their one script without access to any other page, and load nothing.
+The server is read-only. The store's content is untrusted, so its pages are served in a sandbox: they may run their
+inline script, but cannot access other pages or load any resource.
 """
 
 from __future__ import annotations
@@ -29,28 +29,37 @@ from starlette.routing import Route
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.report.campaign_history import look_back
-from splitbrain.harness.report.campaign_page import campaign_page
-from splitbrain.harness.report.web.index import Index
-from splitbrain.harness.report.web.listing import campaigns_view, runs_view
-from splitbrain.harness.report.web.rendering import address, render
-from splitbrain.harness.report.web.run_pages import Pages, is_live
-from splitbrain.harness.report.web.safe_paths import Place, blocks, entries, locate, open_file, zipped
+from splitbrain.harness.report.campaign_history import load_campaign_history
+from splitbrain.harness.report.campaign_page import render_campaign_page
+from splitbrain.harness.report.web.index import StoreIndex
+from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
+from splitbrain.harness.report.web.rendering import quote_path, render_template
+from splitbrain.harness.report.web.run_pages import RunPageRenderer, is_live
+from splitbrain.harness.report.web.safe_paths import (
+    StorePath,
+    list_directory,
+    open_file,
+    read_blocks,
+    resolve_path,
+    stream_zip,
+)
 from splitbrain.harness.store import PAGE
 
-HOSTS = ("127.0.0.1", "localhost")
-"""The names by which a browser may call this server: any other is a stranger's, pointed at this machine."""
+ALLOWED_HOSTS = ("127.0.0.1", "localhost")
+"""The accepted values of the Host header. Rejecting all others prevents DNS rebinding."""
 
-_LOCKED = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'"
-_OWN = f"{_LOCKED}; form-action 'self'"
-_FROM_STORE = f"{_LOCKED}; script-src 'unsafe-inline'; form-action 'none'; sandbox allow-scripts allow-downloads"
-_PLAIN = {".json", ".jsonl", ".txt", ".log", ".md", ".toml", ".edn", ".html", ".xml"}
-_IMAGES = {".png": "image/png", ".svg": "image/svg+xml"}
-_LIVE = {"Refresh": "5"}
+_BASE_CSP = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'"
+_SERVER_PAGE_CSP = f"{_BASE_CSP}; form-action 'self'"
+_STORE_CONTENT_CSP = (
+    f"{_BASE_CSP}; script-src 'unsafe-inline'; form-action 'none'; sandbox allow-scripts allow-downloads"
+)
+_TEXT_SUFFIXES = {".json", ".jsonl", ".txt", ".log", ".md", ".toml", ".edn", ".html", ".xml"}
+_IMAGE_TYPES = {".png": "image/png", ".svg": "image/svg+xml"}
+_RELOAD_HEADERS = {"Refresh": "5"}
 
 
 class _AnyPath(PathConvertor):
-    """Also takes names with a line break."""
+    """A path convertor that also matches line breaks."""
 
     regex = r"[\s\S]*"
 
@@ -59,99 +68,110 @@ register_url_convertor("any", _AnyPath())
 
 
 class Server:
-    """Answers requests about one store."""
+    """The request handlers for one store."""
 
-    def __init__(self, index: Index) -> None:
+    def __init__(self, index: StoreIndex) -> None:
         self.store = index.store
         self._index = index
-        self._pages = Pages()
+        self._pages = RunPageRenderer()
 
     def application(self) -> Starlette:
         """Return the application."""
         return Starlette(
             routes=[
-                Route("/", self.runs),
-                Route("/campaigns", self.campaigns),
-                Route("/store/{path:any}", self.file),
-                Route("/zip/{path:any}", self.zip),
+                Route("/", self.list_runs),
+                Route("/campaigns", self.list_campaigns),
+                Route("/store/{path:any}", self.serve_path),
+                Route("/zip/{path:any}", self.serve_zip),
             ],
-            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=HOSTS, www_redirect=False)],
-            exception_handlers=dict.fromkeys((HTTPException, UsageError, HistoryError, EnvironmentFailure), _refuse),
+            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=ALLOWED_HOSTS, www_redirect=False)],
+            exception_handlers=dict.fromkeys(
+                (HTTPException, UsageError, HistoryError, EnvironmentFailure), _handle_error
+            ),
         )
 
-    def runs(self, request: Request) -> Response:
-        return _own(render("runs.html", runs_view(self._index, request.query_params)))
+    def list_runs(self, request: Request) -> Response:
+        return _build_html_response(render_template("runs.html", build_runs_context(self._index, request.query_params)))
 
-    def campaigns(self, request: Request) -> Response:
-        return _own(render("campaigns.html", campaigns_view(self._index)))
+    def list_campaigns(self, request: Request) -> Response:
+        return _build_html_response(render_template("campaigns.html", build_campaigns_context(self._index)))
 
-    async def file(self, request: Request) -> Response:
-        name = _name(request)
+    async def serve_path(self, request: Request) -> Response:
+        name = _extract_store_path(request)
         parent, _, last = name.rpartition("/")
-        if last == PAGE and (place := locate(self.store, parent)) is not None and place.is_directory:
-            return await self._page(place)
-        place = self._place(name)
-        if not place.is_directory:
-            return await run_in_threadpool(self._content, name)
+        if last == PAGE and (target := resolve_path(self.store, parent)) is not None and target.is_directory:
+            return await self._serve_report(target)
+        target = self._require_path(name)
+        if not target.is_directory:
+            return await run_in_threadpool(self._serve_file, name)
         if name and not name.endswith("/"):
-            return RedirectResponse(f"/store/{address(name)}/")
-        listed = await run_in_threadpool(entries, self.store / place.path)
-        return _own(render("files.html", {"path": place.path, "entries": listed}))
+            return RedirectResponse(f"/store/{quote_path(name)}/")
+        listed = await run_in_threadpool(list_directory, self.store / target.path)
+        return _build_html_response(render_template("files.html", {"path": target.path, "entries": listed}))
 
-    def zip(self, request: Request) -> Response:
-        place = self._place(_name(request))
-        if not place.is_directory or place.path == Path():
+    def serve_zip(self, request: Request) -> Response:
+        target = self._require_path(_extract_store_path(request))
+        if not target.is_directory or target.path == Path():
             raise HTTPException(404, "only the directory of a run or a campaign is sent as a zip archive")
-        name = "-".join(place.path.parts)
-        headers = {"Content-Disposition": f"attachment; filename*=utf-8''{address(name)}.zip"}
-        return StreamingResponse(zipped(self.store / place.path), media_type="application/zip", headers=_with(headers))
+        name = "-".join(target.path.parts)
+        headers = {"Content-Disposition": f"attachment; filename*=utf-8''{quote_path(name)}.zip"}
+        return StreamingResponse(
+            stream_zip(self.store / target.path), media_type="application/zip", headers=_add_security_headers(headers)
+        )
 
-    async def _page(self, place: Place) -> Response:
-        """Return the page of the run or campaign in a directory. It reloads itself while that is under way."""
-        directory = self.store / place.path
+    async def _serve_report(self, target: StorePath) -> Response:
+        """Serve the page of the run or campaign in a directory. The page reloads itself until that has finished."""
+        directory = self.store / target.path
         if (directory / "campaign.json").exists():
             campaign = CampaignDirectory(self.store, directory)
-            page, live = await run_in_threadpool(self._campaign, campaign), is_live(directory)
+            page, live = await run_in_threadpool(self._render_campaign, campaign), is_live(directory)
         else:
-            page, live = await self._pages.page(directory), is_live(directory)
-        page = page.replace("<body>", f"<body>{render('links.html', {'path': place.path})}", 1)
-        return HTMLResponse(page, headers=_with(_LIVE if live else {}, _FROM_STORE))
+            page, live = await self._pages.render(directory), is_live(directory)
+        page = page.replace("<body>", f"<body>{render_template('links.html', {'path': target.path})}", 1)
+        return HTMLResponse(page, headers=_add_security_headers(_RELOAD_HEADERS if live else {}, _STORE_CONTENT_CSP))
 
-    def _campaign(self, campaign: CampaignDirectory) -> str:
-        with closing(self._index.open()) as known:
-            return campaign_page(look_back(campaign, known), link=lambda path: f"/store/{quote(path)}/{PAGE}")
+    def _render_campaign(self, campaign: CampaignDirectory) -> str:
+        with closing(self._index.open()) as catalogue:
+            return render_campaign_page(
+                load_campaign_history(campaign, catalogue), link=lambda path: f"/store/{quote(path)}/{PAGE}"
+            )
 
-    def _content(self, name: str) -> Response:
+    def _serve_file(self, name: str) -> Response:
         file = open_file(self.store, name)
         if file is None:
             raise HTTPException(404, "it cannot be read")
         suffix = Path(name).suffix.lower()
-        kind = _IMAGES.get(suffix) or ("text/plain; charset=utf-8" if suffix in _PLAIN else "application/octet-stream")
-        return StreamingResponse(blocks(file), media_type=kind, headers=_with({}, _FROM_STORE))
+        kind = _IMAGE_TYPES.get(suffix) or (
+            "text/plain; charset=utf-8" if suffix in _TEXT_SUFFIXES else "application/octet-stream"
+        )
+        return StreamingResponse(
+            read_blocks(file), media_type=kind, headers=_add_security_headers({}, _STORE_CONTENT_CSP)
+        )
 
-    def _place(self, name: str) -> Place:
-        place = locate(self.store, name)
-        if place is None:
+    def _require_path(self, name: str) -> StorePath:
+        target = resolve_path(self.store, name)
+        if target is None:
             raise HTTPException(404, "no such file in this store")
-        return place
+        return target
 
 
-def _name(request: Request) -> str:
-    """Return the path after the first folder of the address, byte by byte: the name of a file need not be text."""
+def _extract_store_path(request: Request) -> str:
+    """Return the URL's path after its first segment, decoded from raw bytes because file names need not be UTF-8."""
     return os.fsdecode(unquote_to_bytes(request.scope["raw_path"])).split("/", 2)[2]
 
 
-def _own(page: str, status: int = 200) -> Response:
-    return HTMLResponse(page, status, headers=_with({}))
+def _build_html_response(page: str, status: int = 200) -> Response:
+    """Return a response for a page that the server rendered from its own templates."""
+    return HTMLResponse(page, status, headers=_add_security_headers({}))
 
 
-def _with(headers: Mapping[str, str], policy: str = _OWN) -> dict[str, str]:
-    """Return the headers with those that every answer has."""
+def _add_security_headers(headers: Mapping[str, str], policy: str = _SERVER_PAGE_CSP) -> dict[str, str]:
+    """Return `headers` plus the headers of every response, with `policy` as the content security policy."""
     common = {"X-Content-Type-Options": "nosniff", "Referrer-Policy": "no-referrer", "Cache-Control": "no-cache"}
     return {**common, "Content-Security-Policy": policy, **headers}
 
 
-async def _refuse(request: Request, error: Exception) -> Response:
+async def _handle_error(request: Request, error: Exception) -> Response:
     status = error.status_code if isinstance(error, HTTPException) else 422
     message = error.detail if isinstance(error, HTTPException) else str(error)
-    return _own(render("refused.html", {"status": status, "message": message}), status)
+    return _build_html_response(render_template("refused.html", {"status": status, "message": message}), status)

@@ -1,6 +1,6 @@
-"""The runs of a store, for many readers at once.
+"""A thread-safe index of a store's runs for the web server.
 
-The store is never written: its catalogue is copied to a temporary directory, and kept up to date there.
+The store is never written to: its catalogue is copied to a temporary directory and kept up to date there.
 """
 
 from __future__ import annotations
@@ -19,88 +19,92 @@ from splitbrain.harness.catalogue import index as catalogue
 from splitbrain.harness.catalogue.index import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.single_flight import Shared
+from splitbrain.harness.report.web.single_flight import SingleFlightCache
 
-_FRESH_S = 1.0
-_PATIENCE_S = 0.1
-_FIRST_PATIENCE_S = 2.0
-"""How long a request waits until new runs have been read, and how long the first one does. Later ones see the rest."""
+_REFRESH_INTERVAL_S = 1.0
+_REFRESH_WAIT_S = 0.1
+_FIRST_REFRESH_WAIT_S = 2.0
+"""How long a request waits for a refresh, and how long it waits for the first. After that it gets partial results."""
 
 
-class Found(NamedTuple):
-    """Some of the matching runs, and how many there are by verdict. `reading`: there may be more."""
+class QueryResult(NamedTuple):
+    """A page of matching runs, and the counts of all matches by verdict. If `is_refreshing`, more may follow."""
 
     rows: Sequence[Row]
     counts: dict[str, int]
-    reading: bool
+    is_refreshing: bool
 
 
-class Index:
-    """The catalogue of a store. Any thread may ask; it is a context manager, which deletes the copy."""
+class StoreIndex:
+    """A private copy of a store's catalogue. Thread-safe. Leaving the context manager deletes the copy."""
 
     def __init__(self, store: Path, say: Callable[[str], None]) -> None:
         self.store = store.resolve()
-        self._say = say
-        self._home = TemporaryDirectory(prefix="splitbrain-serve-", ignore_cleanup_errors=True)
-        self._file = Path(self._home.name) / catalogue.FILE
+        self._notify = say
+        self._directory = TemporaryDirectory(prefix="splitbrain-serve-", ignore_cleanup_errors=True)
+        self._file = Path(self._directory.name) / catalogue.FILE
         self._lock = threading.Lock()
-        self._refreshed = 0.0
+        self._refreshed_at = 0.0
         self._idle = threading.Event()
         self._idle.set()
-        self._found: Shared[Found] = Shared()
-        self._campaigns: Shared[list[CampaignCounts]] = Shared()
+        self._run_queries: SingleFlightCache[QueryResult] = SingleFlightCache()
+        self._campaign_queries: SingleFlightCache[list[CampaignCounts]] = SingleFlightCache()
         try:
-            catalogue.copy(store, self._file)
+            catalogue.copy_catalogue(store, self._file)
         except (sqlite3.DatabaseError, UsageError) as error:
             say(f"{error}: reading the runs instead")
             self._file.unlink(missing_ok=True)
 
-    def __enter__(self) -> Index:
+    def __enter__(self) -> StoreIndex:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        self._home.cleanup()
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._directory.cleanup()
 
-    def find(self, wanted: Filter, limit: int, skip: int) -> Found:
+    def find(self, row_filter: Filter, limit: int, skip: int) -> QueryResult:
         """Return the runs from `skip` on, the newest first."""
-        reading = not self._refresh()
+        is_refreshing = not self._refresh()
 
-        def ask() -> Found:
-            with closing(self.open()) as known:
-                return Found(known.rows(wanted, limit, skip), known.counts(wanted), reading)
+        def run_query() -> QueryResult:
+            with closing(self.open()) as connection:
+                return QueryResult(
+                    connection.rows(row_filter, limit, skip), connection.counts(row_filter), is_refreshing
+                )
 
-        return ask() if reading else self._found.get((wanted, limit, skip), ask)
+        return run_query() if is_refreshing else self._run_queries.get((row_filter, limit, skip), run_query)
 
     def campaigns(self) -> list[CampaignCounts]:
         """Return all campaigns, the newest first."""
-        reading = not self._refresh()
+        is_refreshing = not self._refresh()
 
-        def ask() -> list[CampaignCounts]:
-            with closing(self.open()) as known:
-                return known.campaigns()
+        def run_query() -> list[CampaignCounts]:
+            with closing(self.open()) as connection:
+                return connection.campaigns()
 
-        return ask() if reading else self._campaigns.get(None, ask)
+        return run_query() if is_refreshing else self._campaign_queries.get(None, run_query)
 
     def open(self) -> Catalogue:
         """Return a connection for this thread, which the caller closes."""
-        return Catalogue(self.store, self._say, self._file)
+        return Catalogue(self.store, self._notify, self._file)
 
     def _refresh(self) -> bool:
-        """Look for new runs unless that was just done. Return whether it is complete; it goes on in any case."""
+        """Start a background refresh unless one is running or recent. Wait briefly, and return whether it finished."""
         with self._lock:
-            if self._idle.is_set() and time.monotonic() - self._refreshed > _FRESH_S:
+            if self._idle.is_set() and time.monotonic() - self._refreshed_at > _REFRESH_INTERVAL_S:
                 self._idle.clear()
-                threading.Thread(target=self._read, daemon=True).start()
-        return self._idle.wait(_PATIENCE_S if self._refreshed else _FIRST_PATIENCE_S)
+                threading.Thread(target=self._refresh_in_background, daemon=True).start()
+        return self._idle.wait(_REFRESH_WAIT_S if self._refreshed_at else _FIRST_REFRESH_WAIT_S)
 
-    def _read(self) -> None:
+    def _refresh_in_background(self) -> None:
         try:
-            with closing(self.open()) as known:
-                known.refresh()
+            with closing(self.open()) as connection:
+                connection.refresh()
         except (sqlite3.DatabaseError, OSError) as error:
-            self._say(f"{self.store}: {error}")
+            self._notify(f"{self.store}: {error}")
         finally:
-            self._found.forget()
-            self._campaigns.forget()
-            self._refreshed = time.monotonic()
+            self._run_queries.clear()
+            self._campaign_queries.clear()
+            self._refreshed_at = time.monotonic()
             self._idle.set()

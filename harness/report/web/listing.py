@@ -1,4 +1,4 @@
-"""What the lists show: the runs that match a query, and the campaigns."""
+"""Build the template contexts for the list of runs and the list of campaigns."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from urllib.parse import urlencode
 
 from splitbrain.harness.catalogue.index import CampaignCounts, Filter
 from splitbrain.harness.catalogue.parse_time import parse_time
-from splitbrain.harness.catalogue.row import CRASHES, Outcome
+from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.index import Index
+from splitbrain.harness.report.web.index import StoreIndex
 from splitbrain.harness.systems import SYSTEMS
 
 RUNS_PER_PAGE = 100
-_MOST_CAMPAIGNS = 1000
-_VERDICTS = tuple(dict.fromkeys([*map(str, Outcome), *CRASHES]))
-_FIELDS = ("verdict", "system", "nemesis", "version", "since", "until", "campaign")
+_MAX_CAMPAIGNS = 1000
+_VERDICTS = tuple(dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS]))
+_FILTER_FIELDS = ("verdict", "system", "nemesis", "version", "since", "until", "campaign")
 
 
 class Choice(NamedTuple):
@@ -27,56 +27,60 @@ class Choice(NamedTuple):
     values: Sequence[str]
 
 
-def runs_view(index: Index, query: Mapping[str, str]) -> dict[str, object]:
-    """Return what the list of runs shows. Raises `UsageError` if the query has a mistake."""
-    given = {name: value for name in _FIELDS if (value := query.get(name, "").strip())}
-    wanted, page = _filter(given), _page(query.get("page", "1"))
-    found = index.find(wanted, RUNS_PER_PAGE, (page - 1) * RUNS_PER_PAGE)
-    total = sum(found.counts.values())
+def build_runs_context(index: StoreIndex, query: Mapping[str, str]) -> dict[str, object]:
+    """Return the context for `runs.html`. Raises `UsageError` if a query parameter is invalid."""
+    filters = {name: value for name in _FILTER_FIELDS if (value := query.get(name, "").strip())}
+    row_filter, page = _parse_filter(filters), _parse_page_number(query.get("page", "1"))
+    result = index.find(row_filter, RUNS_PER_PAGE, (page - 1) * RUNS_PER_PAGE)
+    total = sum(result.counts.values())
     first = (page - 1) * RUNS_PER_PAGE + 1
     return {
         "store": index.store,
-        "given": given,
+        "filters": filters,
         "choices": [Choice("verdict", _VERDICTS), Choice("system", tuple(SYSTEMS))],
-        "rows": found.rows,
-        "counts": found.counts,
+        "rows": result.rows,
+        "counts": result.counts,
         "total": total,
         "first": first,
-        "last": first + len(found.rows) - 1,
-        "reading": found.reading,
-        "newer": _address(given, page - 1) if page > 1 else None,
-        "older": _address(given, page + 1) if first + len(found.rows) <= total else None,
+        "last": first + len(result.rows) - 1,
+        "is_refreshing": result.is_refreshing,
+        "newer": _build_page_url(filters, page - 1) if page > 1 else None,
+        "older": _build_page_url(filters, page + 1) if first + len(result.rows) <= total else None,
     }
 
 
-def campaigns_view(index: Index) -> dict[str, object]:
-    """Return what the list of campaigns shows."""
-    known: Sequence[CampaignCounts] = index.campaigns()
-    return {"store": index.store, "campaigns": known[:_MOST_CAMPAIGNS], "more": max(0, len(known) - _MOST_CAMPAIGNS)}
+def build_campaigns_context(index: StoreIndex) -> dict[str, object]:
+    """Return the context for `campaigns.html`."""
+    campaigns: Sequence[CampaignCounts] = index.campaigns()
+    return {
+        "store": index.store,
+        "campaigns": campaigns[:_MAX_CAMPAIGNS],
+        "more": max(0, len(campaigns) - _MAX_CAMPAIGNS),
+    }
 
 
-def _filter(given: Mapping[str, str]) -> Filter:
+def _parse_filter(filters: Mapping[str, str]) -> Filter:
     now = time.time()
-    verdict = given.get("verdict")
+    verdict = filters.get("verdict")
     if verdict is not None and verdict not in _VERDICTS:
         raise UsageError(f"verdict {verdict}: unknown; choose from {', '.join(_VERDICTS)}")
-    times = {name: parse_time(name, given[name], now) for name in ("since", "until") if name in given}
+    times = {name: parse_time(name, filters[name], now) for name in ("since", "until") if name in filters}
     return Filter(
         verdict=None if verdict is None else (verdict,),
-        system=given.get("system"),
-        nemesis=given.get("nemesis"),
-        version=given.get("version"),
-        campaign=given.get("campaign"),
+        system=filters.get("system"),
+        nemesis=filters.get("nemesis"),
+        version=filters.get("version"),
+        campaign=filters.get("campaign"),
         since=times.get("since"),
         until=times.get("until"),
     )
 
 
-def _page(text: str) -> int:
+def _parse_page_number(text: str) -> int:
     if not (text.isascii() and text.isdigit() and 1 <= int(text[:10]) < 1_000_000_000):
         raise UsageError(f"page {text}: must be a number from 1")
     return int(text)
 
 
-def _address(given: Mapping[str, str], page: int) -> str:
-    return f"/?{urlencode({**given, 'page': page})}"
+def _build_page_url(filters: Mapping[str, str], page: int) -> str:
+    return f"/?{urlencode({**filters, 'page': page})}"

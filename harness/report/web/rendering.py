@@ -1,4 +1,4 @@
-"""Templates of the server's own pages. Every text in them is escaped, invisible characters included."""
+"""Render the server's own pages with Jinja. Every string is escaped, including invisible characters."""
 
 from __future__ import annotations
 
@@ -12,40 +12,40 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.html import asset
+from splitbrain.harness.report.html import read_asset
 
 
-def render(name: str, content: Mapping[str, object]) -> str:
-    """Return the template with that content."""
-    return _environment().get_template(name).render(content)
+def render_template(name: str, context: Mapping[str, object]) -> str:
+    """Render the template with this name."""
+    return _get_environment().get_template(name).render(context)
 
 
 @cache
-def _environment() -> Environment:
+def _get_environment() -> Environment:
     environment = Environment(
-        loader=PackageLoader(__package__), autoescape=True, finalize=_visible, undefined=StrictUndefined,
+        loader=PackageLoader(__package__), autoescape=True, finalize=_escape_invisible, undefined=StrictUndefined,
         trim_blocks=True, lstrip_blocks=True,
     )  # fmt: skip
-    environment.filters |= {"path": address, "moment": _moment, "size": _size}
-    environment.globals["style"] = Markup(asset("style.css"))
+    environment.filters |= {"path": quote_path, "time": _format_time, "size": _format_size}
+    environment.globals["style"] = Markup(read_asset("style.css"))
     return environment
 
 
-def address(path: object) -> str:
-    """Return a path as a part of a URL, byte by byte: the name of a file need not be text."""
+def quote_path(path: object) -> str:
+    """Percent-encode a path for a URL, byte by byte, because file names need not be UTF-8."""
     return quote(os.fsencode(str(path)))
 
 
-def _visible(value: object) -> object:
+def _escape_invisible(value: object) -> object:
     return value if isinstance(value, Markup) else terminal(str(value))
 
 
-def _moment(seconds: float) -> str:
+def _format_time(seconds: float) -> str:
     """Return the local date and time, to the minute."""
     return datetime.fromtimestamp(seconds).strftime("%Y-%m-%d %H:%M")
 
 
-def _size(size: int) -> str:
+def _format_size(size: int) -> str:
     """Return a number of bytes with at most three digits and a unit."""
     for unit in ("B", "kB", "MB"):
         if size < 1000:

@@ -1,4 +1,4 @@
-"""The page of a run, made by a process of its own: neither a huge history nor a hostile one can harm the server."""
+"""Render the page of a run in a subprocess, so that a huge or malicious history cannot harm the server."""
 
 from __future__ import annotations
 
@@ -13,50 +13,52 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import HISTORY, PAGE, RESULTS, SUMMARY
 from splitbrain.harness.untrusted_files import BadRecord
 
-_AT_A_TIME = 2
-_MOST_SECONDS = 120.0
-_QUIET_S = 300.0
-"""What has written nothing for so long has ended, even if it has no results."""
+_MAX_CONCURRENT_RENDERS = 2
+_RENDER_TIMEOUT_S = 120.0
+_IDLE_TIMEOUT_S = 300.0
+"""A run or campaign that has written nothing for this long is considered ended, even if it has no results."""
 
 
-class Pages:
-    """Makes pages, a few at a time."""
+class RunPageRenderer:
+    """Renders the pages of runs, with a limit on concurrent subprocesses."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Semaphore(_AT_A_TIME)
+        self._semaphore = asyncio.Semaphore(_MAX_CONCURRENT_RENDERS)
 
-    async def page(self, run: Path) -> str:
-        """Return the page of a run: the one it came with, or a new one.
+    async def render(self, run: Path) -> str:
+        """Return the run's stored page, or render one if it has none.
 
-        Raises `UsageError` if it cannot be shown, `EnvironmentFailure` if that takes too long.
+        Raises `UsageError` if the run cannot be shown, and `EnvironmentFailure` if rendering times out.
         """
         if (run / RESULTS).exists():
             try:
                 return untrusted_files.read(run / PAGE).decode(errors="replace")
-            except BadRecord:  # none, or too large
+            except BadRecord:  # missing or too large
                 pass
-        if (size := _size(run / HISTORY)) > MAX_HISTORY_BYTES:
+        if (size := _read_file_size(run / HISTORY)) > MAX_HISTORY_BYTES:
             raise UsageError(f"its history has {size >> 20} MB; see it with splitbrain report {run}")
-        async with self._turn:
-            return await _made(run)
+        async with self._semaphore:
+            return await _render_in_subprocess(run)
 
 
 def is_live(directory: Path) -> bool:
-    """Return whether a run or a campaign is under way, as far as its files tell."""
+    """Return whether a run or campaign is still in progress, judging by its files."""
     if any((directory / name).exists() for name in (RESULTS, SUMMARY)):
         return False
     files = [file for file in (directory, directory / HISTORY) if file.exists()]
-    return time.time() - max(file.stat().st_mtime for file in files) < _QUIET_S
+    return time.time() - max(file.stat().st_mtime for file in files) < _IDLE_TIMEOUT_S
 
 
-async def _made(run: Path) -> str:
-    words = (sys.executable, "-P", "-m", "splitbrain", "report", str(run), "--output", "-")
+async def _render_in_subprocess(run: Path) -> str:
+    command = (sys.executable, "-P", "-m", "splitbrain", "report", str(run), "--output", "-")
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*words, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+    process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
     try:
-        page, errors = await asyncio.wait_for(process.communicate(), _MOST_SECONDS)
+        page, errors = await asyncio.wait_for(process.communicate(), _RENDER_TIMEOUT_S)
     except TimeoutError:
-        raise EnvironmentFailure(f"no page within {_MOST_SECONDS:g} s; see it with splitbrain report {run}") from None
+        raise EnvironmentFailure(
+            f"no page within {_RENDER_TIMEOUT_S:g} s; see it with splitbrain report {run}"
+        ) from None
     finally:
         if process.returncode is None:
             process.kill()
@@ -67,5 +69,5 @@ async def _made(run: Path) -> str:
     return page.decode(errors="replace")
 
 
-def _size(path: Path) -> int:
+def _read_file_size(path: Path) -> int:
     return path.stat().st_size if path.exists() else 0

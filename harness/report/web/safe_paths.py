@@ -1,7 +1,7 @@
-"""Files and directories of a store, opened so that nothing outside of it can be read.
+"""Open the files and directories of a store in a way that cannot read anything outside it.
 
-A path is opened first, and then the kernel is asked where that led. So neither a link nor a rename in between leads
-out. Only regular files are read, since a pipe or a device may never answer.
+A path is opened first, and the kernel is then asked for the real path of the descriptor, so neither a symlink nor a
+concurrent rename can escape the store. Only regular files are read, since a pipe or a device may block forever.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-_BLOCK = 1 << 16
-_MOST_ENTRIES = 10_000
+_BLOCK_BYTES = 1 << 16
+_MAX_ENTRIES = 10_000
 
 
-class Place(NamedTuple):
+class StorePath(NamedTuple):
     """A file or a directory of the store: its real path, relative to the store."""
 
     path: Path
     is_directory: bool
 
 
-class Entry(NamedTuple):
+class DirectoryEntry(NamedTuple):
     """An entry of a directory."""
 
     name: str
@@ -35,69 +35,74 @@ class Entry(NamedTuple):
     modified: float
 
 
-def locate(store: Path, name: str) -> Place | None:
-    """Return what has that name; None if there is nothing, or only something outside of the store."""
-    found = _descriptor(store, name)
-    if found is None:
+def resolve_path(store: Path, name: str) -> StorePath | None:
+    """Resolve a name within the store. Return None if it does not exist or leads outside the store."""
+    opened = _open_path(store, name)
+    if opened is None:
         return None
-    descriptor, place = found
+    descriptor, resolved = opened
     os.close(descriptor)
-    return place
+    return resolved
 
 
 def open_file(store: Path, name: str) -> BinaryIO | None:
     """Return a regular file, opened for reading; None if there is none in the store."""
-    found = _descriptor(store, name)
-    if found is None:
+    opened = _open_path(store, name)
+    if opened is None:
         return None
-    descriptor, place = found
+    descriptor, resolved = opened
     try:
-        return None if place.is_directory else open(f"/proc/self/fd/{descriptor}", "rb")
+        return None if resolved.is_directory else open(f"/proc/self/fd/{descriptor}", "rb")
     except OSError:
         return None
     finally:
         os.close(descriptor)
 
 
-def entries(directory: Path) -> list[Entry]:
-    """Return what a directory has, by name: directories first, without links, and at most ten thousand."""
-    found = []
-    with os.scandir(directory) as listed:
-        for _, entry in zip(range(_MOST_ENTRIES), listed, strict=False):
+def list_directory(directory: Path) -> list[DirectoryEntry]:
+    """List up to `_MAX_ENTRIES` files and directories, sorted by name with directories first. Symlinks are omitted."""
+    entries = []
+    with os.scandir(directory) as listing:
+        for _, entry in zip(range(_MAX_ENTRIES), listing, strict=False):
             if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):
-                known = entry.stat(follow_symlinks=False)
-                found.append(Entry(entry.name, stat.S_ISDIR(known.st_mode), known.st_size, known.st_mtime))
-    return sorted(found, key=lambda entry: (not entry.is_directory, entry.name))
+                status = entry.stat(follow_symlinks=False)
+                entries.append(
+                    DirectoryEntry(entry.name, stat.S_ISDIR(status.st_mode), status.st_size, status.st_mtime)
+                )
+    return sorted(entries, key=lambda entry: (not entry.is_directory, entry.name))
 
 
-def blocks(file: BinaryIO) -> Iterator[bytes]:
+def read_blocks(file: BinaryIO) -> Iterator[bytes]:
     """Yield the content of a file, and close it."""
     with file:
-        while block := file.read(_BLOCK):
+        while block := file.read(_BLOCK_BYTES):
             yield block
 
 
-def zipped(directory: Path) -> Iterator[bytes]:
-    """Yield a directory as a zip archive, piece by piece. Links are left out, and so is what cannot be read."""
-    pieces = _Pieces()
-    with zipfile.ZipFile(pieces, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
+def stream_zip(directory: Path) -> Iterator[bytes]:
+    """Yield a zip archive of a directory in chunks. Symlinks and unreadable files are omitted."""
+    buffer = _DrainableBuffer()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
         for folder, _, names, descriptor in os.fwalk(directory):
             for name in sorted(names):
-                within = Path(folder, name).relative_to(directory.parent)
-                if (file := _regular(name, descriptor)) is None:
+                archive_path = Path(folder, name).relative_to(directory.parent)
+                if (file := _open_regular_file(name, descriptor)) is None:
                     continue
                 modified = time.localtime(max(os.fstat(file.fileno()).st_mtime, 1e9))
-                entry = zipfile.ZipInfo(str(within).encode(errors="backslashreplace").decode(), modified[:6])
+                entry = zipfile.ZipInfo(str(archive_path).encode(errors="backslashreplace").decode(), modified[:6])
                 entry.compress_type = zipfile.ZIP_DEFLATED
                 with archive.open(entry, "w", force_zip64=True) as target:
-                    for block in blocks(file):
+                    for block in read_blocks(file):
                         target.write(block)
-                        yield pieces.take()
-    yield pieces.take()
+                        yield buffer.drain()
+    yield buffer.drain()
 
 
-def _descriptor(store: Path, name: str) -> tuple[int, Place] | None:
-    """Return a descriptor that only names the file, and its place. Opened like that, no device notices."""
+def _open_path(store: Path, name: str) -> tuple[int, StorePath] | None:
+    """Return an `O_PATH` descriptor and the real path, or None unless that is a file or directory inside the store.
+
+    Opening with `O_PATH` has no side effects on devices.
+    """
     if ".." in name.split("/") or "\0" in name:
         return None
     try:
@@ -106,12 +111,13 @@ def _descriptor(store: Path, name: str) -> tuple[int, Place] | None:
         return None
     real, mode = Path(os.readlink(f"/proc/self/fd/{descriptor}")), os.fstat(descriptor).st_mode
     if real.is_relative_to(store) and (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
-        return descriptor, Place(real.relative_to(store), stat.S_ISDIR(mode))
+        return descriptor, StorePath(real.relative_to(store), stat.S_ISDIR(mode))
     os.close(descriptor)
     return None
 
 
-def _regular(name: str, directory: int) -> BinaryIO | None:
+def _open_regular_file(name: str, directory: int) -> BinaryIO | None:
+    """Open a file in the directory with this descriptor. Return None for symlinks, special files and errors."""
     try:
         descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=directory)
     except OSError:
@@ -122,20 +128,20 @@ def _regular(name: str, directory: int) -> BinaryIO | None:
     return None
 
 
-class _Pieces(io.RawIOBase):
-    """A file that keeps what is written only until it is taken."""
+class _DrainableBuffer(io.RawIOBase):
+    """A write-only stream that buffers its data until `drain` is called."""
 
     def __init__(self) -> None:
-        self._written: list[bytes] = []
+        self._chunks: list[bytes] = []
 
     def writable(self) -> bool:
         return True
 
     def write(self, data: object) -> int:
-        piece = bytes(data)  # type: ignore[call-overload]  # any buffer
-        self._written.append(piece)
-        return len(piece)
+        chunk = bytes(data)  # type: ignore[call-overload]  # any buffer
+        self._chunks.append(chunk)
+        return len(chunk)
 
-    def take(self) -> bytes:
-        taken, self._written = b"".join(self._written), []
-        return taken
+    def drain(self) -> bytes:
+        data, self._chunks = b"".join(self._chunks), []
+        return data

@@ -1,4 +1,4 @@
-"""Answers that threads share: whoever asks first finds the answer, and the others wait for it."""
+"""A cache that computes each value once: the first thread computes it, and concurrent callers wait for the result."""
 
 from __future__ import annotations
 
@@ -7,30 +7,32 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Generic, TypeVar
 
-Answer = TypeVar("Answer")
+Value = TypeVar("Value")
 
 
-class Shared(Generic[Answer]):
-    """The answers to questions, until they are forgotten."""
+class SingleFlightCache(Generic[Value]):
+    """A thread-safe cache whose values are kept until `clear` is called."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._answers: dict[Hashable, Future[Answer]] = {}
+        self._futures: dict[Hashable, Future[Value]] = {}
 
-    def get(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
-        """Return the answer. If `find` fails, so do all who asked meanwhile."""
+    def get(self, key: Hashable, compute: Callable[[], Value]) -> Value:
+        """Return the value for `key`, computing it if necessary. If `compute` raises, so do all callers that wait for
+        it.
+        """
         with self._lock:
-            known = self._answers.get(question)
-            answer = known or self._answers.setdefault(question, Future())
-        if known is None:
+            existing = self._futures.get(key)
+            future = existing or self._futures.setdefault(key, Future())
+        if existing is None:
             try:
-                answer.set_result(find())
+                future.set_result(compute())
             except BaseException as error:  # noqa: BLE001 - raised below, for all who wait
-                answer.set_exception(error)
-                self.forget()
-        return answer.result()
+                future.set_exception(error)
+                self.clear()
+        return future.result()
 
-    def forget(self) -> None:
-        """Have every question asked again."""
+    def clear(self) -> None:
+        """Discard all cached values."""
         with self._lock:
-            self._answers = {}
+            self._futures = {}

@@ -8,8 +8,8 @@ import pytest
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign import baseline
-from splitbrain.harness.campaign.compare import compare
-from splitbrain.harness.campaign.gate import decide
+from splitbrain.harness.campaign.compare import compare_campaigns
+from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.signature import Signature
@@ -36,23 +36,23 @@ def failed(rows):
 def accept(tmp_path):
     """A function: the baseline of these runs, written to a file and read again."""
 
-    def written(*accepted, before=baseline.EMPTY):
-        baseline.write(tmp_path / "known.json", accepted, before)
-        return baseline.read(tmp_path / "known.json")
+    def written(*accepted, before=baseline.EMPTY_BASELINE):
+        baseline.write_baseline(tmp_path / "known.json", accepted, before)
+        return baseline.read_baseline(tmp_path / "known.json")
 
     return written
 
 
 @pytest.mark.parametrize("change", [{"system": "kv.py"}, {"workload": "set"}, {"tuning": "a=1"}, {"mutant": "Q1"}])
 def test_a_failure_is_accepted_only_in_its_scope(failed, accept, change):
-    decision = decide([failed(STALE), failed(STALE, **change)], Gate(), accept(failed(STALE)))
+    decision = evaluate_gate([failed(STALE), failed(STALE, **change)], Gate(), accept(failed(STALE)))
     assert (decision.verdict, decision.new_failures) == (Verdict.INVALID, 1)
     assert [(group.known, group.count) for group in decision.failures] == [(False, 1), (True, 1)]
 
 
 def test_other_axes_and_spellings_do_not_matter(failed, accept):
     known = accept(failed(STALE, system=str(Path.cwd() / "kv.py"), tuning="a=1,b=2"))
-    assert decide([failed(STALE, system="./kv.py", tuning="b=2,a=1", nodes=5)], Gate(), known).passed
+    assert evaluate_gate([failed(STALE, system="./kv.py", tuning="b=2,a=1", nodes=5)], Gate(), known).passed
 
 
 DB = """
@@ -95,45 +95,45 @@ def test_options_match_if_they_select_the_same(failed, accept, tmp_path, monkeyp
         return msgspec.structs.replace(failed(STALE, **options), spellings=test.spellings())
 
     for accepted, later in ((run(one), run(other)), (run(other), run(one))):
-        assert decide([later], Gate(), accept(accepted)).passed == is_same
+        assert evaluate_gate([later], Gate(), accept(accepted)).passed == is_same
 
 
 def test_a_default_that_has_changed_is_another_tuning(failed, accept):
     def run(default, **options):
         return msgspec.structs.replace(failed(STALE, **options), spellings=Spellings(default_tuning=(default,)))
 
-    assert not decide([run("sync=no")], Gate(), accept(run("sync=yes", tuning="sync=yes"))).passed
+    assert not evaluate_gate([run("sync=no")], Gate(), accept(run("sync=yes", tuning="sync=yes"))).passed
 
 
 def test_a_known_failure_does_not_hide_a_new_one_in_the_same_run(failed, accept):
-    decision = decide([failed(STALE, LOST)], Gate(), accept(failed(STALE)))
+    decision = evaluate_gate([failed(STALE, LOST)], Gate(), accept(failed(STALE)))
     assert [(group.signature, group.known) for group in decision.failures] == [(LOST, False)]
 
 
 def test_a_run_with_known_failures_is_evidence_only_if_it_was_fully_checked(failed, accept):
     known = accept(failed(STALE))
-    assert decide([failed(STALE)], Gate(), known).passed
-    assert decide([failed(STALE, is_fully_checked=False)], Gate(), known).verdict is Verdict.UNKNOWN
-    (notice,) = decide([failed(STALE), failed(STALE, is_fully_checked=False)], Gate(), known).notices
+    assert evaluate_gate([failed(STALE)], Gate(), known).passed
+    assert evaluate_gate([failed(STALE, is_fully_checked=False)], Gate(), known).verdict is Verdict.UNKNOWN
+    (notice,) = evaluate_gate([failed(STALE), failed(STALE, is_fully_checked=False)], Gate(), known).notices
     assert "not fully checked" in notice
 
 
 def test_an_entry_is_unused_only_if_its_scope_was_tested(rows, failed, accept):
     known = accept(failed(STALE), failed(LOST, workload="set"))
-    assert decide([rows()], Gate(), known).gone == [STALE]
+    assert evaluate_gate([rows()], Gate(), known).gone == [STALE]
 
 
 def test_an_old_baseline_keeps_its_meaning_until_it_is_rewritten(rows, failed, accept):
     old, later = accepting(LEGACY), [rows(), failed(LOST), failed(STALE, workload="set"), rows(cell=CELL)]
-    assert decide(later, Gate(), old).new_failures == 0
-    assert decide(later, Gate(), accept(failed(STALE), before=old)).new_failures == 2
+    assert evaluate_gate(later, Gate(), old).new_failures == 0
+    assert evaluate_gate(later, Gate(), accept(failed(STALE), before=old)).new_failures == 2
 
 
 def test_a_failure_accepted_from_an_old_run_matches_when_it_recurs(rows, failed, accept):
     old_run = rows("invalid", signature=LEGACY)
-    decision = decide([failed(STALE), failed(STALE, workload="set")], Gate(), accept(old_run))
+    decision = evaluate_gate([failed(STALE), failed(STALE, workload="set")], Gate(), accept(old_run))
     assert decision.new_failures == 1
-    comparison = compare([old_run], [failed(STALE, LOST)])
+    comparison = compare_campaigns([old_run], [failed(STALE, LOST)])
     assert ([group.signature for group in comparison.new], comparison.gone) == ([LOST], [])
 
 

@@ -10,9 +10,14 @@ from datetime import UTC, datetime
 import pytest
 
 from splitbrain.harness.campaign.directory import Definition, create_directory
-from splitbrain.harness.campaign.expand_plan import cells_of, seeds_of
-from splitbrain.harness.campaign.find import campaigns, find, find_to_judge, find_to_resume
-from splitbrain.harness.campaign.load_plan import load
+from splitbrain.harness.campaign.expand_plan import expand_cells, expand_seeds
+from splitbrain.harness.campaign.find import (
+    find_campaign,
+    find_campaign_for_gate,
+    find_campaign_to_resume,
+    list_campaigns,
+)
+from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.catalogue.cells import Job
 from splitbrain.harness.errors import UsageError
 
@@ -25,9 +30,9 @@ def began(tmp_path):
     """Return a function that creates a campaign which began so many seconds before now."""
 
     def began(seconds, **settings):
-        plan = load(None, {"name": "night", "time_limit_s": 1, "seeds": {"count": 1},
+        plan = load_plan(None, {"name": "night", "time_limit_s": 1, "seeds": {"count": 1},
                            "axes": {"env": "sim", "nodes": 3, "rate": 50, **settings}})  # fmt: skip
-        cells, seeds = cells_of(plan), seeds_of(plan, None)
+        cells, seeds = expand_cells(plan), expand_seeds(plan, None)
         definition = Definition(
             campaign="", plan=plan.model_dump(mode="json"), cells=cells, seeds=seeds, began=NOW - seconds
         )
@@ -39,7 +44,7 @@ def began(tmp_path):
 
 
 def judged(tmp_path, text="night"):
-    return find_to_judge(tmp_path / "store", text, {}, NOW)[0]
+    return find_campaign_for_gate(tmp_path / "store", text, {}, NOW)[0]
 
 
 def test_the_newest_is_the_one_that_began_last_whatever_its_directory_is_called(tmp_path, began):
@@ -47,7 +52,7 @@ def test_the_newest_is_the_one_that_began_last_whatever_its_directory_is_called(
     good = shutil.copytree(old.path, old.store / "night-good")
     again = shutil.copytree(last.path, old.store / "night-last-z")
     assert judged(tmp_path) == last
-    assert campaigns(old.store, "night")[-1] == last
+    assert list_campaigns(old.store, "night")[-1] == last
     assert judged(tmp_path, "night-good").path == judged(tmp_path, str(good)).path == good
     shutil.rmtree(last.path)
     assert judged(tmp_path).path == again, "a copy whose original is gone"
@@ -68,7 +73,7 @@ def test_a_copy_that_broke_off_is_the_newest_all_the_same(tmp_path, began, left)
     half = began(-1)
     if left != "nothing":
         definition = half.definition()
-        run, _ = half.assign(Job(0, definition.cells[0], 1), NOW - 5, definition.campaign)
+        run, _ = half.create_run_directory(Job(0, definition.cells[0], 1), NOW - 5, definition.campaign)
         (run / "job.json").write_text((run / "job.json").read_text()[: None if left == "a run" else 20])
     (half.path / "campaign.json").unlink()
     if left == "a run":
@@ -113,13 +118,13 @@ def test_a_damaged_campaign_does_not_block_a_later_one_or_another_plan(began):
     damaged, last = began(20), began(10)
     (damaged.path / "campaign.json").write_text("")
     (last.store / "other-20990101T000000.000Z").mkdir()
-    assert find_to_resume(last.store, "night", (1, 1), NOW) == last
+    assert find_campaign_to_resume(last.store, "night", (1, 1), NOW) == last
 
 
 def test_a_damaged_merged_campaign_is_newer_than_its_runs(tmp_path, began):
     began(20)
     merged = began(10)
-    merged.assign(Job(0, merged.definition().cells[0], 1), NOW - 30, merged.name)
+    merged.create_run_directory(Job(0, merged.definition().cells[0], 1), NOW - 30, merged.name)
     (merged.path / "campaign.json").write_text("")
     with pytest.raises(UsageError, match=r"no readable campaign.json"):
         judged(tmp_path)
@@ -140,7 +145,7 @@ def test_one_of_the_future_is_not_judged(tmp_path, began):
     with pytest.raises(UsageError, match="began in the future"):
         judged(tmp_path)
     with pytest.raises(UsageError, match="began in the future"):
-        find_to_resume(tmp_path / "store", "night", None, NOW)
+        find_campaign_to_resume(tmp_path / "store", "night", None, NOW)
 
 
 def test_a_plan_is_not_judged_by_a_campaign_that_tested_something_else(tmp_path, began):
@@ -149,10 +154,10 @@ def test_a_plan_is_not_judged_by_a_campaign_that_tested_something_else(tmp_path,
     campaign = began(20)
     assert judged(tmp_path, str(plan)) == campaign
     plan.write_text(PLAN + "[budget]\nwall_s = 9\n[keep]\nvalid = 'all'\n[gate]\nmax_rate = 0.5\n")
-    found, gate = find_to_judge(tmp_path / "store", str(plan), {"confidence": 0.9}, NOW)
+    found, gate = find_campaign_for_gate(tmp_path / "store", str(plan), {"confidence": 0.9}, NOW)
     assert (found, gate.max_rate, gate.confidence) == (campaign, 0.5, 0.9), "the settings are those of the file"
     other = began(10, nemesis="kill")
-    with pytest.raises(UsageError, match=r"tested something else than .*axes.nemesis was \['kill'\]"):
+    with pytest.raises(UsageError, match=r"tested something other than .*axes.nemesis was \['kill'\]"):
         judged(tmp_path, str(plan))
     assert judged(tmp_path) == other
 
@@ -162,6 +167,6 @@ def test_folders_of_single_runs_are_no_campaigns(tmp_path, began):
     run = tmp_path / "store" / "register-sim" / "20990102T030405.678Z"
     run.mkdir(parents=True)
     (run / "test.json").write_text(json.dumps({}))
-    assert campaigns(campaign.store) == [campaign]
+    assert list_campaigns(campaign.store) == [campaign]
     with pytest.raises(UsageError, match=r"no such campaign in .*; the latest are night-"):
-        find(campaign.store, "register")
+        find_campaign(campaign.store, "register")

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.gate import PlannedRuns, decide
+from splitbrain.harness.campaign.gate import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.plan import Coverage, Gate
 from splitbrain.harness.campaign.thresholds import parse_threshold
 from splitbrain.harness.signature import Signature
@@ -20,32 +20,34 @@ def finding(decision, check):
 
 
 def test_sound_runs_pass_with_the_statement_that_they_support(rows):
-    decision = decide(rows.many(300), Gate())
+    decision = evaluate_gate(rows.many(300), Gate())
     assert decision.passed
     assert decision.statement == "the failure rate is below 0.99 % with 95 % confidence (0 of 300)"
 
 
 def test_an_invalid_run_fails_it_always(rows):
-    decision = decide([*rows.many(10_000), rows("invalid")], Gate(max_rate=0.5))
+    decision = evaluate_gate([*rows.many(10_000), rows("invalid")], Gate(max_rate=0.5))
     assert decision.verdict is Verdict.INVALID
     assert "1 x linearizable: a version goes back (read)" in finding(decision, "failures").reason
 
 
 def test_one_bug_is_one_row_however_often_it_shows(rows):
-    decision = decide([*rows.many(20), *rows.many(30, "invalid"), *rows.many(2, "invalid", signature=LOST)], Gate())
+    decision = evaluate_gate(
+        [*rows.many(20), *rows.many(30, "invalid"), *rows.many(2, "invalid", signature=LOST)], Gate()
+    )
     assert [(one.signature, one.count) for one in decision.failures] == [(STALE, 30), (LOST, 2)]
 
 
 def test_what_is_in_the_baseline_passes_and_is_said(rows):
     mixed = [*rows.many(300), *rows.many(300, "invalid")]
-    decision = decide(mixed, Gate(), accepting(STALE))
+    decision = evaluate_gate(mixed, Gate(), accepting(STALE))
     assert decision.passed
     assert finding(decision, "failures").reason == "no new failure; 300 known failures (1 in the baseline)"
     assert decision.statement.endswith("(0 of 300)"), "a known failure says nothing of what is not known"
 
 
 def test_another_failure_fails_it_beside_known_ones(rows):
-    decision = decide([*rows.many(5, "invalid"), rows("invalid", signature=LOST)], Gate(), accepting(STALE))
+    decision = evaluate_gate([*rows.many(5, "invalid"), rows("invalid", signature=LOST)], Gate(), accepting(STALE))
     assert decision.verdict is Verdict.INVALID
     assert decision.new_failures == 1
     assert [one.known for one in decision.failures] == [False, True]
@@ -55,65 +57,65 @@ def test_every_failed_check_of_a_run_must_be_accepted(rows):
     crash = Signature("exits", "a node exited by itself")
     both = rows.many(2, "invalid", signatures=(STALE, crash))
     mixed = [*rows.many(5), rows("invalid"), *both]
-    decision = decide(mixed, Gate(), accepting(STALE))
+    decision = evaluate_gate(mixed, Gate(), accepting(STALE))
     assert decision.verdict is Verdict.INVALID
     assert [(one.signature, one.known, one.count) for one in decision.failures] == [(crash, False, 2), (STALE, True, 1)]
-    assert decide(mixed, Gate(), accepting(STALE, crash)).passed
+    assert evaluate_gate(mixed, Gate(), accepting(STALE, crash)).passed
 
 
 def test_an_accepted_failure_that_no_run_had_is_listed(rows):
-    assert decide([*rows.many(5), rows("invalid")], Gate(), accepting(STALE, LOST)).gone == [LOST]
+    assert evaluate_gate([*rows.many(5), rows("invalid")], Gate(), accepting(STALE, LOST)).gone == [LOST]
 
 
 def test_known_failures_alone_show_nothing(rows):
-    decision = decide(rows.many(5, "invalid"), Gate(), accepting(STALE))
+    decision = evaluate_gate(rows.many(5, "invalid"), Gate(), accepting(STALE))
     assert decision.verdict is Verdict.UNKNOWN
     assert finding(decision, "failures").reason == "no other run was conclusive; 5 known failures (1 in the baseline)"
 
 
 @pytest.mark.parametrize("field", ["version", "system_version"])
 def test_runs_of_several_versions_decide_on_none(rows, field):
-    assert decide(rows.many(3, **{field: "2.0"}), Gate()).passed
-    decision = decide([*rows.many(3), *rows.many(2, **{field: "2.0"}), rows(**{field: "3.0"})], Gate())
+    assert evaluate_gate(rows.many(3, **{field: "2.0"}), Gate()).passed
+    decision = evaluate_gate([*rows.many(3), *rows.many(2, **{field: "2.0"}), rows(**{field: "3.0"})], Gate())
     assert decision.verdict is Verdict.UNKNOWN
     assert "2.0 (2 runs), 3.0 (1 run)" in finding(decision, "versions").reason
 
 
 def test_a_failure_without_a_signature_is_never_known(rows):
-    assert decide([rows("invalid", signature=None)], Gate(), accepting(STALE)).verdict is Verdict.INVALID
+    assert evaluate_gate([rows("invalid", signature=None)], Gate(), accepting(STALE)).verdict is Verdict.INVALID
 
 
 def test_only_conclusive_runs_count_towards_the_rate(rows):
     silent = [*rows.many(5, "unknown"), *rows.many(5, "crash"), *rows.many(5, "inconclusive")]
-    decision = decide([*rows.many(300), *silent], Gate())
+    decision = evaluate_gate([*rows.many(300), *silent], Gate())
     assert decision.statement.endswith("(0 of 300)")
     assert decision.conclusive == 300
 
 
 def test_runs_that_were_interrupted_do_not_count_at_all(rows):
-    decision = decide([*rows.many(3), *rows.many(50, "interrupted"), *rows.many(50, "incomplete")], Gate())
+    decision = evaluate_gate([*rows.many(3), *rows.many(50, "interrupted"), *rows.many(50, "incomplete")], Gate())
     assert decision.passed
     assert sum(decision.counts.values()) == 3
 
 
 def test_no_runs_do_not_pass():
-    decision = decide([], Gate())
+    decision = evaluate_gate([], Gate())
     assert decision.verdict is Verdict.UNKNOWN
     assert "no conclusive run" in decision.statement
 
 
 def test_how_many_more_runs_a_rate_would_need(rows):
-    decision = decide(rows.many(100), Gate(max_rate=0.01))
+    decision = evaluate_gate(rows.many(100), Gate(max_rate=0.01))
     assert decision.verdict is Verdict.UNKNOWN
     assert "199 more runs" in finding(decision, "failure rate").reason
-    assert decide(rows.many(299), Gate(max_rate=0.01)).passed
+    assert evaluate_gate(rows.many(299), Gate(max_rate=0.01)).passed
 
 
 @pytest.mark.parametrize(("verdict", "check"), [("unknown", "unknown"), ("crash", "unknown"), ("inconclusive",) * 2])
 def test_runs_that_say_nothing_are_bounded(rows, verdict, check):
     limits = Gate(max_unknown=0.1, max_inconclusive=0.1)
-    assert decide([*rows.many(90), *rows.many(10, verdict)], limits).passed
-    decision = decide([*rows.many(89), *rows.many(11, verdict)], limits)
+    assert evaluate_gate([*rows.many(90), *rows.many(10, verdict)], limits).passed
+    decision = evaluate_gate([*rows.many(89), *rows.many(11, verdict)], limits)
     assert decision.verdict is Verdict.UNKNOWN
     assert "11 of 100 runs" in finding(decision, check).reason
 
@@ -123,29 +125,29 @@ def test_runs_that_say_nothing_are_bounded(rows, verdict, check):
 
 def test_each_fault_that_a_cell_asks_for_must_be_attested_in_it(rows):
     bare = rows.many(10, faults={"partition": 3})
-    decision = decide(bare, Gate())
+    decision = evaluate_gate(bare, Gate())
     assert decision.verdict is Verdict.UNKNOWN
     assert f"kill 0 times in {CELL}" in finding(decision, "coverage of faults").reason
-    assert decide([*bare, rows()], Gate()).passed
-    assert not decide([*bare, rows()], Gate(coverage=Coverage(faults=2))).passed
-    assert decide(bare, Gate(coverage=Coverage(faults=0))).passed
+    assert evaluate_gate([*bare, rows()], Gate()).passed
+    assert not evaluate_gate([*bare, rows()], Gate(coverage=Coverage(faults=2))).passed
+    assert evaluate_gate(bare, Gate(coverage=Coverage(faults=0))).passed
 
 
 @pytest.mark.parametrize("silent", [0, 1])
 def test_a_cell_without_a_conclusive_run_was_not_tested(rows, silent):
     other = msgspec.structs.replace(CELL, nodes=99)
     made = [*rows.many(100), *rows.many(silent, "unknown", cell=other)]
-    decision = decide(made, Gate(coverage=Coverage(faults=0)), planned=PlannedRuns([CELL, other], 200))
+    decision = evaluate_gate(made, Gate(coverage=Coverage(faults=0)), planned=PlannedRuns([CELL, other], 200))
     assert decision.verdict is Verdict.UNKNOWN
     assert finding(decision, "cells").reason == f"no conclusive run in 1 of 2 cells, such as {other}"
     assert finding(decision, "runs").reason == f"{len(made)} of 200 planned runs were made"
 
 
 def test_a_budget_that_ends_a_campaign_early_is_said_and_one_that_has_not_ended_does_not_pass(rows):
-    early = decide(rows.many(10), Gate(), planned=PlannedRuns([CELL], 20))
+    early = evaluate_gate(rows.many(10), Gate(), planned=PlannedRuns([CELL], 20))
     assert early.passed
     assert early.planned == 20
-    unended = decide(rows.many(10), Gate(), planned=PlannedRuns([CELL], 20, finished=False))
+    unended = evaluate_gate(rows.many(10), Gate(), planned=PlannedRuns([CELL], 20, finished=False))
     assert unended.verdict is Verdict.UNKNOWN
     assert "has not ended" in finding(unended, "runs").reason
 
@@ -156,15 +158,15 @@ def test_a_budget_that_ends_a_campaign_early_is_said_and_one_that_has_not_ended_
 )
 def test_what_must_have_been_exercised(rows, field, value):
     two = [rows(majority_leader_cuts=2), rows(majority_leader_cuts=2)]
-    decision = decide(two, Gate(coverage=Coverage(**{field: value})))
+    decision = evaluate_gate(two, Gate(coverage=Coverage(**{field: value})))
     assert decision.verdict is Verdict.UNKNOWN
     more = rows(minority_leader_cuts=1, majority_leader_cuts=1)
-    assert decide([*two, more], Gate(coverage=Coverage(**{field: value}))).passed
+    assert evaluate_gate([*two, more], Gate(coverage=Coverage(**{field: value}))).passed
 
 
 def test_only_answers_count_as_operations(rows):
     silent = rows(operations={"total": 1000, "ok": 30}, statistics=figures(availability=0.035))
-    decision = decide([silent], Gate(coverage=Coverage(operations=36)))
+    decision = evaluate_gate([silent], Gate(coverage=Coverage(operations=36)))
     assert finding(decision, "coverage of operations").reason == "35; at least 36 required"
 
 
@@ -184,18 +186,18 @@ def test_only_answers_count_as_operations(rows):
 )
 def test_a_threshold_holds_of_every_run(rows, text, kept, broken):
     good = rows.many(3, statistics=figures(**kept))
-    assert decide(good, Gate(thresholds=[text])).passed
+    assert evaluate_gate(good, Gate(thresholds=[text])).passed
     bad = rows(statistics=figures(**broken))
-    decision = decide([*good, bad], Gate(thresholds=[text]))
+    decision = evaluate_gate([*good, bad], Gate(thresholds=[text]))
     assert decision.verdict is Verdict.INVALID
     assert bad.run in decision.findings[-1].reason
     assert "1 of 4 runs" in decision.findings[-1].reason
 
 
 def test_a_figure_that_is_not_there_is_not_passed(rows):
-    decision = decide([rows(), rows(statistics=figures(recovery_s=None))], Gate(thresholds=["recovery<10s"]))
+    decision = evaluate_gate([rows(), rows(statistics=figures(recovery_s=None))], Gate(thresholds=["recovery<10s"]))
     assert decision.verdict is Verdict.UNKNOWN
-    assert decide([rows(statistics=None)], Gate(thresholds=["p99<1s"])).verdict is Verdict.UNKNOWN
+    assert evaluate_gate([rows(statistics=None)], Gate(thresholds=["p99<1s"])).verdict is Verdict.UNKNOWN
 
 
 def test_recovery_is_asked_only_of_runs_with_a_fault_to_recover_from(rows):
@@ -203,9 +205,9 @@ def test_recovery_is_asked_only_of_runs_with_a_fault_to_recover_from(rows):
         3, cell=msgspec.structs.replace(CELL, nemesis="none"), faults={}, statistics=figures(recovery_s=None)
     )
     limit = Gate(thresholds=["recovery<10s"])
-    assert decide([*calm, rows()], limit).passed
-    assert decide([*calm, rows(), rows(statistics=figures(recovery_s=None))], limit).verdict is Verdict.UNKNOWN
-    assert decide(calm, limit).verdict is Verdict.UNKNOWN, "of no run it is known"
+    assert evaluate_gate([*calm, rows()], limit).passed
+    assert evaluate_gate([*calm, rows(), rows(statistics=figures(recovery_s=None))], limit).verdict is Verdict.UNKNOWN
+    assert evaluate_gate(calm, limit).verdict is Verdict.UNKNOWN, "of no run it is known"
 
 
 @pytest.mark.parametrize(
@@ -217,5 +219,5 @@ def test_what_is_no_threshold_says_what_would_be(text):
 
 
 def test_bad_beats_not_shown(rows):
-    decision = decide([rows("invalid"), *rows.many(9, "unknown")], Gate(max_rate=0.001))
+    decision = evaluate_gate([rows("invalid"), *rows.many(9, "unknown")], Gate(max_rate=0.001))
     assert decision.verdict is Verdict.INVALID

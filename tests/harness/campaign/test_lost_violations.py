@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import pickle
 import shutil
 import signal
 import subprocess
@@ -11,13 +12,15 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from splitbrain.harness.campaign import merge
 from splitbrain.harness.campaign.audit import write_summary
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.catalogue import row_builder
-from splitbrain.harness.catalogue.row import RESULTS_LOST
+from splitbrain.harness.catalogue.index import open_catalogue
+from splitbrain.harness.catalogue.row_builder import RESULTS_LOST
 from splitbrain.harness.catalogue.run_files import load_assignment, load_row
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state, runner
@@ -152,7 +155,7 @@ def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_pa
     assert check_state.read(tmp_path) is CheckState.NO_VIOLATION
 
 
-def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch, rows):
+def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch):
     """A campaign that uses dask learns nothing else of such a run."""
 
     def full(path, content):
@@ -162,8 +165,32 @@ def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(c
     monkeypatch.setattr(row_builder, "save", full)
     for ended in ("ended", "crash"):
         with pytest.raises(EnvironmentFailure) as failure:
-            row_builder.row_of_exit(run.parents[1], run, load_assignment(run), row_builder.ProcessExit(ended, 1.0))
-        assert rows("crash", reason=f"no worker made it: {failure.value}").may_hide_failure
+            row_builder.record_exit(run.parents[1], run, load_assignment(run), row_builder.ProcessExit(ended, 1.0))
+        assert isinstance(pickle.loads(pickle.dumps(failure.value)), row_builder.LostViolationError)
+
+
+@pytest.mark.parametrize(
+    ("reason", "was_lost"),
+    [
+        ("crash: it exited as invalid, but left no results; is the disk full?", True),
+        ("its results cannot be read", True),
+        ("crash: no worker made it: c/000-1: it is invalid, but its row was not saved: No space left on device", True),
+        ("it was killed while its history was being checked; if that has no violation, delete the run", True),
+        ("crash: Segmentation fault", False),
+    ],
+)
+def test_only_rows_of_earlier_releases_are_judged_by_their_reason(rows, tmp_path, reason, was_lost):
+    stored = msgspec.to_builtins(rows("crash", reason=reason))
+    del stored["may_have_lost_violation"]
+    (tmp_path / "row.json").write_text(json.dumps(stored))
+    old_row = load_row(tmp_path)
+    assert old_row.may_hide_failure == was_lost
+    with open_catalogue(tmp_path) as catalogue:
+        catalogue.add([old_row])
+        assert [row.may_hide_failure for row in catalogue.rows()] == [was_lost]
+    assert not rows("unknown", reason=reason).may_hide_failure
+    for flag in (True, False):
+        assert rows("crash", reason=reason, may_have_lost_violation=flag).may_hide_failure == flag
 
 
 # -- merges
@@ -243,7 +270,8 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
         run = shard / "000-2"
         forget_ending(run)
-        row_builder.row_of_exit(shard.parent, run, load_assignment(run), row_builder.ProcessExit("crash", 1.0, reason))
+        process_exit = row_builder.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
+        row_builder.record_exit(shard.parent, run, load_assignment(run), process_exit)
         write_summary(CampaignDirectory(shard.parent, shard))
     splitbrain("merge", *shards, twin)
     code, out, _ = splitbrain("gate", "campaign", "--max-unknown", 1)

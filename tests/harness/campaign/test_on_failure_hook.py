@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.campaign import on_failure_hook
-from splitbrain.harness.campaign.on_failure_hook import FailureHook, variables
+from splitbrain.harness.campaign.on_failure_hook import FailureHook, build_environment
 from splitbrain.harness.signature import Signature
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
@@ -40,11 +40,11 @@ def test_what_a_resumed_campaign_has_had_is_not_new(told, rows):
 def test_it_finds_what_it_needs_in_its_environment(tmp_path, rows):
     row = rows("invalid", seed=7)
     (tmp_path / row.run).mkdir(parents=True)
-    assert variables(tmp_path, row)["SPLITBRAIN_ARTEFACT"] == str(tmp_path / row.run)
+    assert build_environment(tmp_path, row)["SPLITBRAIN_ARTEFACT"] == str(tmp_path / row.run)
     for name in ("results.json", "artefact.json"):
         (tmp_path / row.run / name).touch()
-        assert variables(tmp_path, row)["SPLITBRAIN_ARTEFACT"] == str(tmp_path / row.run / name)
-    found = variables(tmp_path, row)
+        assert build_environment(tmp_path, row)["SPLITBRAIN_ARTEFACT"] == str(tmp_path / row.run / name)
+    found = build_environment(tmp_path, row)
     assert (found["SPLITBRAIN_SEED"], found["SPLITBRAIN_VERDICT"]) == ("7", "invalid")
     assert found["SPLITBRAIN_COMMAND"] == row.command
 
@@ -55,7 +55,7 @@ def test_what_it_says_and_that_it_failed_is_said(told, rows):
 
 @pytest.mark.parametrize("command", ["sleep 1000", "sleep 1000 & wait"])
 def test_one_that_hangs_is_stopped_with_all_its_children(told, rows, monkeypatch, command):
-    monkeypatch.setattr(on_failure_hook, "_LIMIT_S", 0.3)
+    monkeypatch.setattr(on_failure_hook, "_TIMEOUT_S", 0.3)
     assert told(command, rows("invalid")) == ["stopped after 0.3 s"]
 
 

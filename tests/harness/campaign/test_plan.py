@@ -12,11 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from splitbrain.harness.campaign.expand_plan import cells_of, jobs_of, seeds_of, shard_of
-from splitbrain.harness.campaign.gate import required_faults
-from splitbrain.harness.campaign.load_plan import load, parse_seeds
+from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
+from splitbrain.harness.campaign.gate import list_required_faults
+from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan import Plan
-from splitbrain.harness.catalogue.cells import Cell, cell_of_command
+from splitbrain.harness.catalogue.cells import Cell, parse_run_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import parse_nemesis
@@ -25,14 +25,14 @@ from support import ROOT
 
 
 def plan(**options):
-    return load(None, {"seeds": {"count": 3}, **options})
+    return load_plan(None, {"seeds": {"count": 3}, **options})
 
 
 def mistakes(text, tmp_path, options=()):
     path = tmp_path / "night.toml"
     path.write_text(text)
     with pytest.raises(UsageError) as error:
-        load(path, dict(options))
+        load_plan(path, dict(options))
     message = str(error.value)
     assert message.startswith(f"{path}: ")
     assert "\n" not in message
@@ -94,34 +94,34 @@ def test_one_mistake_is_named_once_and_in_the_words_of_a_plan(tmp_path):
 
 
 def test_the_most_runs_that_there_can_be(tmp_path):
-    assert seeds_of(load(None, {"seeds": {"range": "9223372036854775807..9223372036854775807"}}), Random(0))
-    assert load(None, {"seeds": {"count": 500_000}, "axes": {"nodes": [3, 5]}})
+    assert expand_seeds(load_plan(None, {"seeds": {"range": "9223372036854775807..9223372036854775807"}}), Random(0))
+    assert load_plan(None, {"seeds": {"count": 500_000}, "axes": {"nodes": [3, 5]}})
 
 
 def test_a_plan_that_is_not_there(tmp_path):
     with pytest.raises(UsageError, match="give the path of a plan"):
-        load(tmp_path / "none.toml", {})
+        load_plan(tmp_path / "none.toml", {})
 
 
 def test_options_win_over_the_file_and_replace_its_seeds(tmp_path):
     path = tmp_path / "My night.toml"
     path.write_text("jobs = 3\n[axes]\nnodes = [3, 5]\nrate = 10\n[seeds]\ncount = 5\n")
-    found = load(path, {"axes": {"nodes": ["7"]}, "seeds": parse_seeds("4..6")})
+    found = load_plan(path, {"axes": {"nodes": ["7"]}, "seeds": parse_seeds("4..6")})
     assert (found.name, found.jobs, found.axes.nodes, found.axes.rate) == ("my-night", 3, [7], [10.0])
-    assert seeds_of(found, Random(0)) == [4, 5, 6]
+    assert expand_seeds(found, Random(0)) == [4, 5, 6]
 
 
 @pytest.mark.parametrize(
     ("text", "seeds"), [("3", [1, 2, 3]), ("7..9", [7, 8, 9]), ("5..5", [5])], ids=["count", "range", "one"]
 )
 def test_seeds_as_they_are_written(text, seeds):
-    assert seeds_of(load(None, {"seeds": parse_seeds(text)}), Random(0)) == seeds
+    assert expand_seeds(load_plan(None, {"seeds": parse_seeds(text)}), Random(0)) == seeds
 
 
 def test_fresh_seeds_are_drawn_all_different():
-    drawn = seeds_of(load(None, {"seeds": parse_seeds("fresh:50")}), Random(1))
+    drawn = expand_seeds(load_plan(None, {"seeds": parse_seeds("fresh:50")}), Random(1))
     assert len(set(drawn)) == 50
-    assert drawn != seeds_of(load(None, {"seeds": parse_seeds("fresh:50")}), Random(2))
+    assert drawn != expand_seeds(load_plan(None, {"seeds": parse_seeds("fresh:50")}), Random(2))
 
 
 def test_the_schema_accepts_what_the_plan_accepts_and_nothing_else():
@@ -182,12 +182,14 @@ def test_the_schema_accepts_workers_as_a_number_and_as_text(concurrency):
 
 def test_a_plan_runs_in_the_simulator_unless_it_names_an_environment():
     assert (
-        [cell.env for cell in cells_of(plan(axes={"nodes": [3]}))] == [cell.env for cell in cells_of(plan())] == ["sim"]
+        [cell.env for cell in expand_cells(plan(axes={"nodes": [3]}))]
+        == [cell.env for cell in expand_cells(plan())]
+        == ["sim"]
     )
 
 
 def test_every_combination_is_a_cell_once():
-    cells = cells_of(plan(axes={"env": ["sim", "local"], "nodes": [3, 5, 7], "mutant": ["none", "Q1"]}))
+    cells = expand_cells(plan(axes={"env": ["sim", "local"], "nodes": [3, 5, 7], "mutant": ["none", "Q1"]}))
     assert len(cells) == len(set(cells)) == 12
     assert {cell.mutant for cell in cells} == {None, "Q1"}
 
@@ -195,12 +197,12 @@ def test_every_combination_is_a_cell_once():
 def test_machines_are_handed_to_each_run_and_have_one_run_at_a_time():
     hosts = "n1=a@10.0.0.1,n2=a@10.0.0.2"
     found = plan(axes={"env": ["sim", "ssh"], "nodes": [3, 5]}, hosts=hosts, jobs=4)
-    *simulated, machines = cells_of(found)
+    *simulated, machines = expand_cells(found)
     assert [cell.hosts for cell in simulated] == [None, None]
-    assert " ".join(machines.words()).startswith("--env ssh ")
-    assert machines.words()[-2:] == ["--hosts", hosts]
-    assert (found.at_a_time, plan(jobs=4).at_a_time) == (1, 4)
-    assert cell_of_command(" ".join(["splitbrain run", *machines.words(), "--seed 11"])) == (machines, 11)
+    assert " ".join(machines.to_arguments()).startswith("--env ssh ")
+    assert machines.to_arguments()[-2:] == ["--hosts", hosts]
+    assert (found.parallelism, plan(jobs=4).parallelism) == (1, 4)
+    assert parse_run_command(" ".join(["splitbrain run", *machines.to_arguments(), "--seed 11"])) == (machines, 11)
 
 
 @pytest.mark.parametrize("mutant", [None, "Q1"])
@@ -209,41 +211,43 @@ def test_a_cell_is_read_back_from_the_command_that_a_run_names(mutant):
         environment="sim", nodes=node_names(3), workload="cas-register", nemesis=parse_nemesis("partition,kill", 2.0),
         time_limit_s=10.0, rate=20.0, concurrency=6, seed=11, mutant=mutant,
     )  # fmt: skip
-    cell, seed = cell_of_command(test.command())
+    cell, seed = parse_run_command(test.command())
     assert (cell.env, cell.nodes, cell.rate, cell.mutant, seed) == ("sim", 3, 20.0, mutant, 11)
-    assert list(required_faults(cell)) == ["partition", "kill"]
-    assert cell_of_command(" ".join(["splitbrain run", *cell.words(), "--seed 11"])) == (cell, 11)
+    assert list(list_required_faults(cell)) == ["partition", "kill"]
+    assert parse_run_command(" ".join(["splitbrain run", *cell.to_arguments(), "--seed 11"])) == (cell, 11)
 
 
 @pytest.mark.parametrize("command", ["", "splitbrain run", "splitbrain run --env sim --seed x", "rm --env 1"])
 def test_what_names_no_cell_and_seed_is_none(command):
-    assert cell_of_command(command) is None
+    assert parse_run_command(command) is None
 
 
 def test_no_fault_is_asked_for_by_none():
-    assert list(required_faults(Cell(env="sim", nemesis="none"))) == list(required_faults(Cell(env="sim"))) == []
+    assert (
+        list(list_required_faults(Cell(env="sim", nemesis="none"))) == list(list_required_faults(Cell(env="sim"))) == []
+    )
 
 
 def test_no_fault_is_asked_for_that_the_system_cannot_have():
-    assert list(required_faults(Cell(env="local", system="redis", nemesis="clock,kill"))) == ["kill"]
+    assert list(list_required_faults(Cell(env="local", system="redis", nemesis="clock,kill"))) == ["kill"]
     clock = Cell(env="local", system="redis", clock="libfaketime", nemesis="clock,kill")
-    assert list(required_faults(clock)) == ["clock", "kill"]
-    everything = {"sim": set(required_faults(Cell(env="sim", nemesis="all")))}
-    everything["redis"] = set(required_faults(Cell(env="local", system="redis", nemesis="all")))
+    assert list(list_required_faults(clock)) == ["clock", "kill"]
+    everything = {"sim": set(list_required_faults(Cell(env="sim", nemesis="all")))}
+    everything["redis"] = set(list_required_faults(Cell(env="local", system="redis", nemesis="all")))
     assert everything["sim"] - everything["redis"] == {"clock", "disk", "membership", "transfer"}
 
 
 def test_no_fault_between_nodes_is_asked_for_of_a_single_one():
-    assert list(required_faults(Cell(env="sim", nodes=1, nemesis="partition,clock,kill,pause"))) == [
+    assert list(list_required_faults(Cell(env="sim", nodes=1, nemesis="partition,clock,kill,pause"))) == [
         *("clock", "kill", "pause")
     ]
 
 
 def test_all_asks_for_what_the_environment_can_do():
-    everything = set(required_faults(Cell(env="docker", nemesis="all")))
+    everything = set(list_required_faults(Cell(env="docker", nemesis="all")))
     assert everything == set(FAULTS) - {"events"}
-    assert everything - set(required_faults(Cell(env="sim", nemesis="all"))) == {"memory"}
-    assert list(required_faults(Cell(env="sim", nemesis="kill:leader,memory"))) == ["kill", "memory"]
+    assert everything - set(list_required_faults(Cell(env="sim", nemesis="all"))) == {"memory"}
+    assert list(list_required_faults(Cell(env="sim", nemesis="kill:leader,memory"))) == ["kill", "memory"]
 
 
 # -- the order of jobs
@@ -256,7 +260,7 @@ failures = st.lists(st.tuples(st.sampled_from(CELLS), st.integers(0, 60)), max_s
 
 @given(cells, seeds, failures)
 def test_every_cell_gets_every_seed_once_and_what_failed_comes_first(cells, seeds, failed):
-    jobs = jobs_of(cells, seeds, failed)
+    jobs = expand_jobs(cells, seeds, failed)
     here = list(dict.fromkeys((cell, seed) for cell, seed in failed if cell in cells))
     places = [(job.cell, job.seed) for job in jobs]
     assert places[: len(here)] == here
@@ -267,7 +271,7 @@ def test_every_cell_gets_every_seed_once_and_what_failed_comes_first(cells, seed
 
 @given(cells, seeds)
 def test_a_budget_that_ends_early_has_covered_every_cell_as_often_as_any_other(cells, seeds):
-    jobs = jobs_of(cells, seeds, ())
+    jobs = expand_jobs(cells, seeds, ())
     for end in range(len(jobs) + 1):
         made = [sum(job.cell == cell for job in jobs[:end]) for cell in cells]
         assert max(made) - min(made) <= 1
@@ -278,18 +282,18 @@ def test_shards_have_all_jobs_between_them_and_none_in_common_whatever_failed_wh
     failed = [(cell, seeds[0]) for cell in bad]
     shards = [
         # What failed before is known on each machine for itself.
-        shard_of(jobs_of(cells, seeds, failed if index % 2 else ()), index, count)
+        select_shard(expand_jobs(cells, seeds, failed if index % 2 else ()), index, count)
         for index in range(1, count + 1)
     ]
     keys = [job.key for shard in shards for job in shard]
-    assert sorted(keys) == sorted(job.key for job in jobs_of(cells, seeds, ()))
+    assert sorted(keys) == sorted(job.key for job in expand_jobs(cells, seeds, ()))
 
 
 @given(cells, st.integers(1, 5))
 def test_each_shard_has_a_part_of_every_cell(cells, count):
-    jobs = jobs_of(cells, range(count), ())
+    jobs = expand_jobs(cells, range(count), ())
     for index in range(1, count + 1):
-        assert {job.cell for job in shard_of(jobs, index, count)} == set(cells)
+        assert {job.cell for job in select_shard(jobs, index, count)} == set(cells)
 
 
 # -- numbers that are none, and plans without measure
@@ -362,4 +366,4 @@ def test_a_plan_that_is_no_file_of_a_plan_s_size_is_refused(tmp_path):
         file.truncate(1 << 40)
     for path in (tmp_path / "night.toml", tmp_path, Path("/dev/zero")):
         with pytest.raises(UsageError, match="give the path of a plan in TOML"):
-            load(path, {})
+            load_plan(path, {})

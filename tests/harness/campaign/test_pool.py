@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.campaign import pool, processes
-from splitbrain.harness.campaign.gate import decide
+from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.campaign.pool import RunLimits, Task, run_all, run_process
 from splitbrain.harness.campaign.processes import ChildProcesses
@@ -32,8 +32,9 @@ SIM = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--seed", "1", "--ti
 
 def program(monkeypatch, text):
     """Let runs be this program instead, under the limits that they have."""
-    text = f"from splitbrain.harness.campaign.forkserver import forked_for_run\nif forked_for_run(): exec({text!r})"
-    monkeypatch.setattr(processes, "STARTER", (sys.executable, "-c", text))
+    header = "from splitbrain.harness.campaign.forkserver import serve_fork_requests"
+    text = f"{header}\nif serve_fork_requests(): exec({text!r})"
+    monkeypatch.setattr(processes, "FORK_SERVER_COMMAND", (sys.executable, "-c", text))
 
 
 @pytest.fixture
@@ -85,8 +86,8 @@ def test_without_results_no_exit_is_a_verdict(tmp_path, monkeypatch, text, ended
 
 def test_a_run_may_take_no_more_memory_than_the_campaign(tmp_path, monkeypatch, children):
     program(monkeypatch, "import resource, sys; print(resource.getrlimit(resource.RLIMIT_AS), file=sys.stderr)")
-    limited = ("prlimit", f"--as={1 << 30}", *processes.STARTER)
-    monkeypatch.setattr(processes, "STARTER", limited)
+    limited = ("prlimit", f"--as={1 << 30}", *processes.FORK_SERVER_COMMAND)
+    monkeypatch.setattr(processes, "FORK_SERVER_COMMAND", limited)
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == str((1 << 30, 1 << 30))
 
 
@@ -199,7 +200,7 @@ def test_a_run_whose_starter_is_killed_counts_as_killed_and_the_next_has_another
 
 
 def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
-    monkeypatch.setattr(processes, "STARTER", (sys.executable, "-c", "raise SystemExit(7)"))
+    monkeypatch.setattr(processes, "FORK_SERVER_COMMAND", (sys.executable, "-c", "raise SystemExit(7)"))
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     (row,) = run_all([Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=AMPLE)], jobs=1)
     assert (row.verdict, row.reason) == ("crash", "crash: the process that starts runs has ended with exit code 7")
@@ -207,8 +208,8 @@ def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
 
 def test_a_starter_may_print_while_it_starts(tmp_path, monkeypatch, children):
     program(monkeypatch, "import sys; print('begun', file=sys.stderr)")
-    *command, text = processes.STARTER
-    monkeypatch.setattr(processes, "STARTER", (*command, f"print('hello', flush=True)\n{text}"))
+    *command, text = processes.FORK_SERVER_COMMAND
+    monkeypatch.setattr(processes, "FORK_SERVER_COMMAND", (*command, f"print('hello', flush=True)\n{text}"))
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == "begun"
 
 
@@ -223,8 +224,8 @@ def test_a_starter_that_was_killed_between_runs_is_replaced(tmp_path, monkeypatc
 _IMPORTS = """
 import os, sys
 from importlib import import_module
-from splitbrain.harness.campaign.forkserver import NEEDED
-for name in NEEDED:
+from splitbrain.harness.campaign.forkserver import PRELOADED_MODULES
+for name in PRELOADED_MODULES:
     import_module(name)
 threads, before = len(os.listdir("/proc/self/task")), set(sys.modules)
 sys.modules["splitbrain.harness.cli"].call(sys.argv[1:])
@@ -250,4 +251,4 @@ def test_the_gate_tolerates_no_crash_that_may_hide_a_violation(tmp_path, monkeyp
     assignment = Assignment(campaign="c", job="j", cell=CELL, seed=1, attempt=1, began=0.0, version="1.0")
     (row,) = run_all([Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=AMPLE)], jobs=1)
     assert row.verdict == "crash"
-    assert decide([*rows.many(99), row], Gate()).passed is passes
+    assert evaluate_gate([*rows.many(99), row], Gate()).passed is passes

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.campaign import generated_files, retention
-from splitbrain.harness.campaign.audit import audit
+from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan import StoreBudget
-from splitbrain.harness.campaign.prune import prune
+from splitbrain.harness.campaign.prune import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
@@ -48,7 +48,7 @@ def night(shared_store, store):
 
 
 def pruned(store, dry_run=False, **budget):
-    return prune(store, StoreBudget(**budget), time.time(), print, dry_run)
+    return prune_store(store, StoreBudget(**budget), time.time(), print, dry_run)
 
 
 def squeeze(store):
@@ -71,7 +71,9 @@ def test_files_of_valid_runs_go_first_then_old_failures_and_never_the_newest_cam
         assert squeeze(store).within_budget
         assert [path for path in order if path.exists()] == order[step:]
         for path in store.glob("*Z"):
-            assert bool(audit(CampaignDirectory(store, path)).problems) == (path == bad), "the gate says what it said"
+            assert bool(audit_campaign(CampaignDirectory(store, path)).problems) == (path == bad), (
+                "the gate says what it said"
+            )
     assert not squeeze(store).within_budget
     assert list(store.iterdir()) == [newest]
     assert len(list(newest.glob("000-*/results.json"))) == 2
@@ -204,7 +206,7 @@ def test_all_optional_files_that_splitbrain_wrote_go(splitbrain, campaign_of, st
     for shrunk in (single, shutil.copytree(single, run / "shrunk")):
         add_files(shrunk, "shrink.json", "timeline.txt")
     generated_files.delete_campaign(campaign)
-    generated_files.delete(generated_files.of_run(single))
+    generated_files.delete(generated_files.list_run_files(single))
     assert (campaign.exists(), files(single)) == (False, [])
 
 

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 from ruamel.yaml import YAML
 
-from splitbrain.harness.campaign.load_plan import load
+from splitbrain.harness.campaign.load_plan import load_plan
 from support import ROOT
 from support.sweeps import sweep
 
@@ -76,11 +76,11 @@ def test_it_is_valid_by_its_schema(path, schema):
 
 @pytest.mark.parametrize("path", PLANS, ids=lambda path: path.name)
 def test_a_plan_is_a_plan(path):
-    assert load(path, {}).name == path.stem
+    assert load_plan(path, {}).name == path.stem
 
 
 def test_a_pull_request_waits_five_minutes_for_the_simulator_and_for_real_processes():
-    plan = load(READY / "pull-request.toml", {})
+    plan = load_plan(READY / "pull-request.toml", {})
     assert plan.axes.env == ["sim", "local"]
     assert plan.budget.wall_s + plan.time_limit_s <= 300
 
@@ -203,4 +203,4 @@ def test_a_plan_has_a_line_for_a_system_of_ones_own(plan, tmp_path):
     assert '# system = "kv.py"' in text
     mine = tmp_path / plan.name
     mine.write_text(text.replace('# system = "kv.py"', f'system = "{own}"'))
-    assert load(mine, {}).axes.system == [str(own)]
+    assert load_plan(mine, {}).axes.system == [str(own)]

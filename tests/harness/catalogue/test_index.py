@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.catalogue import index as catalogue
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.index import Filter, opened
+from splitbrain.harness.catalogue.index import Filter, open_catalogue
 from splitbrain.harness.errors import UsageError
 from support.campaigns import CELL, STALE, save_rows
 
@@ -60,7 +60,7 @@ def mixed(rows):
     ],
 )
 def test_rows_are_found_by_everything_and_the_newest_comes_first(tmp_path, mixed, wanted, places):
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.add(mixed)
         assert known.rows(wanted) == [mixed[place] for place in places]
         assert known.rows(wanted, limit=1) == [mixed[place] for place in places[:1]]
@@ -69,17 +69,17 @@ def test_rows_are_found_by_everything_and_the_newest_comes_first(tmp_path, mixed
 
 def test_a_row_takes_the_place_of_an_older_one_of_its_run(tmp_path, rows):
     row = rows()
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.add([row, msgspec.structs.replace(row, keeps="results")])
         assert [one.keeps for one in known.rows()] == ["results"]
 
 
 def test_what_failed_last_is_what_is_to_be_run_first(tmp_path, rows):
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.add([rows("invalid", seed=1), rows(seed=2), rows("invalid", seed=3), rows("crash", seed=4)])
         known.add([rows(seed=3), rows("interrupted", seed=1), rows("invalid", seed=5, cell=OTHER)])
-        assert known.failed(10) == [(OTHER, 5), (CELL, 4), (CELL, 1)]
-        assert known.failed(1) == [(OTHER, 5)]
+        assert known.list_failed_tests(10) == [(OTHER, 5), (CELL, 4), (CELL, 1)]
+        assert known.list_failed_tests(1) == [(OTHER, 5)]
 
 
 # -- the directories are the truth
@@ -88,7 +88,7 @@ def test_what_failed_last_is_what_is_to_be_run_first(tmp_path, rows):
 def test_it_follows_the_directories(tmp_path, rows):
     first, second = rows(), rows("invalid")
     save_rows(tmp_path, first)
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.refresh()
         assert known.rows() == [first]
         save_rows(tmp_path, second)
@@ -104,10 +104,10 @@ def test_it_follows_the_directories(tmp_path, rows):
 
 def test_it_is_made_anew_as_it_was(tmp_path, mixed):
     save_rows(tmp_path, *mixed)
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.refresh()
         before = known.rows()
-    with opened(tmp_path, rebuild=True) as known:
+    with open_catalogue(tmp_path, rebuild=True) as known:
         assert known.rows() == []
         known.refresh()
         assert known.rows() == before == mixed[::-1]
@@ -117,9 +117,9 @@ def test_a_folder_that_has_not_changed_is_not_read_again(tmp_path, rows, monkeyp
     save_rows(tmp_path, rows())
     old = tmp_path / "night-1"
     os.utime(old, (1_000_000, 1_000_000))
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.refresh()
-        monkeypatch.setattr(catalogue.Catalogue, "_read", lambda *arguments: pytest.fail("it was read"))
+        monkeypatch.setattr(catalogue.Catalogue, "_sync_folder", lambda *arguments: pytest.fail("it was read"))
         known.refresh()
         os.utime(old, (1_000_001, 1_000_001))
         with pytest.raises(pytest.fail.Exception):
@@ -130,7 +130,7 @@ def test_a_run_that_has_not_ended_is_incomplete_until_it_has(tmp_path, rows):
     row = rows()
     save_rows(tmp_path, row)
     (tmp_path / row.run / "row.json").rename(tmp_path / "aside")
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.refresh()
         assert [one.verdict for one in known.rows()] == ["incomplete"]
         (tmp_path / "aside").rename(tmp_path / row.run / "row.json")
@@ -222,7 +222,7 @@ def test_a_broken_catalogue_is_made_anew_from_the_runs_and_that_is_said(splitbra
 def test_where_no_catalogue_can_be_kept_runs_are_listed_all_the_same(splitbrain, tmp_path, monkeypatch):
     assert splitbrain(*RUN, "--seed", "1")[0] == 0
     before = splitbrain("runs", "--json")[1]
-    connected = catalogue._connected
+    connected = catalogue._connect
 
     def read_only(path):
         if path != ":memory:":
@@ -231,7 +231,7 @@ def test_where_no_catalogue_can_be_kept_runs_are_listed_all_the_same(splitbrain,
             raise error
         return connected(path)
 
-    monkeypatch.setattr(catalogue, "_connected", read_only)
+    monkeypatch.setattr(catalogue, "_connect", read_only)
     code, out, err = splitbrain("runs", "--json")
     assert (code, out) == (0, before)
     assert "readonly database: reading the runs instead" in err
@@ -249,7 +249,7 @@ def test_what_was_a_link_in_a_store_that_was_copied_is_no_run_of_its_own(splitbr
 
 
 def test_a_store_that_is_not_there(tmp_path):
-    with pytest.raises(UsageError, match="no such directory"), opened(tmp_path / "none"):
+    with pytest.raises(UsageError, match="no such directory"), open_catalogue(tmp_path / "none"):
         pass
 
 
@@ -277,6 +277,6 @@ def test_a_bad_filter_is_one_line(splitbrain, tmp_path, options, said):
 
 
 def test_signatures_survive_the_catalogue(tmp_path, rows):
-    with opened(tmp_path) as known:
+    with open_catalogue(tmp_path) as known:
         known.add([rows("invalid")])
         assert known.rows()[0].signature == STALE

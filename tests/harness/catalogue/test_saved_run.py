@@ -7,7 +7,7 @@ import json
 import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.catalogue.row_builder import row_of_directory
+from splitbrain.harness.catalogue.row_builder import read_run_row
 from splitbrain.harness.catalogue.saved_run import read_facts, side_of
 from splitbrain.harness.run.history_file import HistoryFile
 
@@ -95,7 +95,7 @@ def test_a_run_whose_check_had_no_memory_is_a_row_that_says_so(run, tmp_path):
     reason = "out of memory: MemoryError()"
     checks = {"linearizable": {"verdict": "unknown", "reason": reason}, "recovery": {"verdict": "valid"}}
     path = run([], verdict="unknown", reason=reason, checks=checks)
-    row = row_of_directory(tmp_path.parent, path)
+    row = read_run_row(tmp_path.parent, path)
     assert (row.verdict, row.ended, row.reason) == ("crash", "out of memory", reason)
 
 
@@ -106,7 +106,7 @@ def test_a_run_whose_check_had_no_memory_is_a_row_that_says_so(run, tmp_path):
 def test_the_stored_field_decides_how_a_run_ended(run, tmp_path, reason, is_out_of_memory, ended):
     checks = {"linearizable": {"verdict": "unknown", "reason": reason}}
     path = run([], verdict="unknown", reason=reason, checks=checks, is_out_of_memory=is_out_of_memory)
-    assert row_of_directory(tmp_path.parent, path).ended == ended
+    assert read_run_row(tmp_path.parent, path).ended == ended
 
 
 def test_every_check_that_failed_has_a_signature(run):

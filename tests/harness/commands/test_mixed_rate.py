@@ -2,14 +2,14 @@
 
 import pytest
 
-from splitbrain.harness.campaign.expand_plan import cells_of
-from splitbrain.harness.campaign.load_plan import load
+from splitbrain.harness.campaign.expand_plan import expand_cells
+from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.testing.definition import define_case
 
 
 def rates(axes, **plan):
-    return [cell.rate for cell in cells_of(load(None, {"seeds": {"count": 1}, "axes": axes, **plan}))]
+    return [cell.rate for cell in expand_cells(load_plan(None, {"seeds": {"count": 1}, "axes": axes, **plan}))]
 
 
 def test_the_seed_decides_and_the_test_is_that_of_the_rate_drawn():

@@ -12,12 +12,12 @@ from axe_playwright_python.sync_playwright import Axe
 from splitbrain.harness.campaign.audit import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate import PlannedRuns
-from splitbrain.harness.campaign.load_plan import load
+from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.index import CampaignCounts
 from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.report.campaign_history import Night
-from splitbrain.harness.report.campaign_page import campaign_page
+from splitbrain.harness.report.campaign_history import CampaignHistory
+from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.signature import Signature
 from support.browser_page import Opened
 from support.campaigns import Rows
@@ -32,7 +32,7 @@ CELLS = [
 ]
 
 
-def night_of(store: Path) -> Night:
+def night_of(store: Path) -> CampaignHistory:
     """Return the last of twelve nights: six cells, two new failures, a known one and one that is gone."""
     rows = Rows()
     last = [*rows.many(5), rows("invalid"), rows("invalid", signature=GONE, seed=900)]
@@ -41,22 +41,22 @@ def night_of(store: Path) -> Night:
     found += [rows("unknown", cell=CELLS[4]), rows("inconclusive", cell=CELLS[5]), rows("crash", cell=CELLS[3])]
     found += [rows(seed=900), rows(cell=CELLS[0], seed=5, seconds=77.0), rows("invalid", cell=CELLS[0], seed=5)]
     found = [msgspec.structs.replace(row, run=f"night-12/{row.job}", campaign="night-12") for row in found]
-    plan = load(None, {"name": "night", "axes": {"env": ["sim"]}, "seeds": {"count": 20}})
+    plan = load_plan(None, {"name": "night", "axes": {"env": ["sim"]}, "seeds": {"count": 20}})
     definition = Definition(campaign="night-12", plan=plan.model_dump(mode="json"), cells=CELLS, seeds=[], began=2000.0)
     counts = [{"valid": 118, "invalid": number % 4, "unknown": number % 3} for number in range(12)]
     state = {"planned": PlannedRuns(CELLS, 120, missing=["007: lost"]), "records": [], "problems": ["007: lost"]}
-    return Night(
+    return CampaignHistory(
         campaign=CampaignDirectory(store, store / "night-12"),
-        found=Audit(definition=definition, rows=found, **state),
-        before="night-11",
-        previous=last,
-        history=[*last, *found],
-        nights=[CampaignCounts(f"night-{n + 1}", 86400.0 * n, counts[n]) for n in reversed(range(12))],
+        audit=Audit(definition=definition, rows=found, **state),
+        previous_name="night-11",
+        previous_rows=last,
+        all_rows=[*last, *found],
+        plan_campaigns=[CampaignCounts(f"night-{n + 1}", 86400.0 * n, counts[n]) for n in reversed(range(12))],
     )
 
 
 @pytest.fixture(scope="module")
-def night(tmp_path_factory: pytest.TempPathFactory) -> Night:
+def night(tmp_path_factory: pytest.TempPathFactory) -> CampaignHistory:
     return night_of(tmp_path_factory.mktemp("store"))
 
 
@@ -65,40 +65,40 @@ def sections(page: str) -> dict[str, str]:
     return dict(part.split("</h2>", 1) for part in page.split("<h2>")[1:])
 
 
-def test_it_says_what_failed_what_is_new_and_what_is_gone(night: Night) -> None:
-    parts = sections(campaign_page(night))
+def test_it_says_what_failed_what_is_new_and_what_is_gone(night: CampaignHistory) -> None:
+    parts = sections(render_campaign_page(night))
     assert "&lt;script&gt;alert(1)" in parts["New failures"]
     assert "5 &times;" in parts["Known failures"]
     assert "007: lost" in parts["Missing"]
     assert "gone</td><td>recovery: the cluster was not healthy" in parts["Since the last campaign"]
     assert "77.0 s" in parts["The slowest runs"]
     assert "1 of 2" in parts["Seeds with changing verdicts"]
-    assert parts["Every night"].count("<title>") == 12
+    assert parts["All campaigns of this plan"].count("<title>") == 12
 
 
-def test_it_cannot_be_given_markup(night: Night) -> None:
-    page = campaign_page(night)
+def test_it_cannot_be_given_markup(night: CampaignHistory) -> None:
+    page = render_campaign_page(night)
     assert "<script>alert" not in page
     assert 'onload="' not in page
 
 
-def test_its_links_lead_to_pages_that_exist_or_to_files(night: Night) -> None:
-    run: Row = night.found.rows[0]
-    assert f'href="../{run.run}/"' in campaign_page(night)
+def test_its_links_lead_to_pages_that_exist_or_to_files(night: CampaignHistory) -> None:
+    run: Row = night.audit.rows[0]
+    assert f'href="../{run.run}/"' in render_campaign_page(night)
     (night.campaign.store / run.run).mkdir(parents=True)
     (night.campaign.store / run.run / "report.html").touch()
-    assert f'href="../{run.run}/report.html"' in campaign_page(night)
-    assert f'href="/x/{run.run}"' in campaign_page(night, link=lambda path: f"/x/{path}")
+    assert f'href="../{run.run}/report.html"' in render_campaign_page(night)
+    assert f'href="/x/{run.run}"' in render_campaign_page(night, link=lambda path: f"/x/{path}")
 
 
-def test_a_browser_finds_nothing_wrong_with_it(browser: Browser, night: Night, tmp_path: Path) -> None:
+def test_a_browser_finds_nothing_wrong_with_it(browser: Browser, night: CampaignHistory, tmp_path: Path) -> None:
     path = tmp_path / "report.html"
-    path.write_text(campaign_page(night))
+    path.write_text(render_campaign_page(night))
     opened = Opened(browser, path)
     found = Axe().run(opened.page).response["violations"]
     opened.close()
     assert [(one["id"], one["nodes"][0]["html"]) for one in found if one["impact"] in ("serious", "critical")] == []
 
 
-def test_a_run_is_found_by_its_cell_and_seed(night: Night) -> None:
-    assert f'aria-label="invalid: seed 31, {CELLS[2]}"' in campaign_page(night)
+def test_a_run_is_found_by_its_cell_and_seed(night: CampaignHistory) -> None:
+    assert f'aria-label="invalid: seed 31, {CELLS[2]}"' in render_campaign_page(night)

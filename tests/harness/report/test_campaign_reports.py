@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline, read
-from splitbrain.harness.campaign.compare import compare
-from splitbrain.harness.campaign.gate import GateDecision, decide
+from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline, read_baseline
+from splitbrain.harness.campaign.compare import compare_campaigns
+from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.report import campaign_summary, github, junit, markdown
 from splitbrain.harness.signature import Signature
@@ -73,7 +73,8 @@ def mixed(rows, reason="it is invalid"):
 def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     night = mixed(rows, NASTY)
     (tmp_path / "junit.xml").write_text(
-        junit.render("night", night, decide(night, Gate(), accepting(STALE)), {}, accepting(STALE)), encoding="utf-8"
+        junit.render_junit("night", night, evaluate_gate(night, Gate(), accepting(STALE)), {}, accepting(STALE)),
+        encoding="utf-8",
     )
     runs, asked = junitparser.JUnitXml.fromfile(str(tmp_path / "junit.xml"))
     assert (runs.tests, runs.failures, runs.errors, runs.skipped) == (11, 1, 1, 6)
@@ -85,14 +86,16 @@ def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     (failure,) = [result for result in results if isinstance(result, junitparser.Failure)]
     assert failure.type == "recovery: a < b | c"
     assert asked.failures == sum(
-        finding.verdict != Verdict.VALID for finding in decide(night, Gate(), accepting(STALE)).findings
+        finding.verdict != Verdict.VALID for finding in evaluate_gate(night, Gate(), accepting(STALE)).findings
     )
 
 
 @given(st.text())
 def test_junit_is_well_formed_whatever_a_run_says(text):
     night = [Rows()("invalid", reason=text, command=text, run=text)]
-    junitparser.JUnitXml.fromstring(junit.render("night", night, decide(night, Gate())).encode("utf-8", "replace"))
+    junitparser.JUnitXml.fromstring(
+        junit.render_junit("night", night, evaluate_gate(night, Gate())).encode("utf-8", "replace")
+    )
 
 
 # -- Markdown
@@ -100,7 +103,7 @@ def test_junit_is_well_formed_whatever_a_run_says(text):
 
 def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
     night = mixed(rows)
-    found = page(markdown.gate_report("night", decide(night, Gate())))
+    found = page(markdown.render_gate_report("night", evaluate_gate(night, Gate())))
     assert found.headings == ["night: gate not passed (invalid)", "Failures", "Checks"]
     assert str(STALE) in found.cells
     assert "recovery: a < b | c" in found.cells
@@ -108,7 +111,7 @@ def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
 
 @given(st.text().filter(lambda text: text.strip()))
 def test_whatever_a_failure_is_called_it_stays_in_its_cell(text):
-    table = page("\n".join(markdown.table(["head", "other"], [[text, "end"]])))
+    table = page("\n".join(markdown.render_table(["head", "other"], [[text, "end"]])))
     assert len(table.cells) == 4
     assert table.cells[-1] == "end"
 
@@ -123,7 +126,7 @@ def test_the_morning_report_has_what_is_new_known_gone_slower_and_flaky(rows):
         rows("invalid", signature=lost, version="1.1"),
         rows(seed=90),
     ]
-    text = campaign_summary.morning_report("night", tonight, last, [*last, *tonight])
+    text = campaign_summary.render_campaign_report("night", tonight, last, [*last, *tonight])
     sections = dict(part.split("\n", 1) for part in text.split("\n## ")[1:])
     assert list(sections) == ["New failures", "Known failures", "Gone", "Slower", "Flaky"]
     assert str(lost) in sections["New failures"]
@@ -136,7 +139,7 @@ def test_the_morning_report_has_what_is_new_known_gone_slower_and_flaky(rows):
 
 def test_a_quiet_night_is_said_to_be_one(rows):
     night = rows.many(3)
-    assert "No new failure." in campaign_summary.morning_report("night", night, [], night)
+    assert "No new failure." in campaign_summary.render_campaign_report("night", night, [], night)
 
 
 def test_who_was_tested_is_said_where_a_campaign_ends_and_where_it_is_shown(splitbrain):
@@ -166,7 +169,7 @@ def test_who_was_tested_is_said_where_a_campaign_ends_and_where_it_is_shown(spli
 
 
 def test_two_campaigns_side_by_side(rows):
-    text = markdown.comparison_report("a", "b", compare(rows.many(2), [rows(), rows("invalid")]))
+    text = markdown.render_comparison("a", "b", compare_campaigns(rows.many(2), [rows(), rows("invalid")]))
     assert page(text).cells[:6] == ["runs", "before", "after", "valid", "2", "1"]
     assert str(STALE) in page(text).cells
 
@@ -177,35 +180,38 @@ def test_two_campaigns_side_by_side(rows):
 def test_there_are_ten_annotations_at_most_the_worst_first(rows):
     kinds = [Signature("linearizable", f"rule {number}") for number in range(12)]
     night = [*rows.many(3, "invalid"), *(rows("invalid", signature=kind) for kind in kinds), *rows.many(9, "unknown")]
-    lines = github.error_commands(decide(night, Gate()))
+    lines = github.render_annotations(evaluate_gate(night, Gate()))
     assert len(lines) == 10
     assert lines[0].startswith("::error title=3 x linearizable%3A a version goes back (read)::")
 
 
 def test_an_annotation_is_one_line_whatever_it_says(rows):
-    (line, *_) = github.error_commands(decide([rows("invalid", reason="50 %\nand\r::error::x")], Gate()))
+    (line, *_) = github.render_annotations(evaluate_gate([rows("invalid", reason="50 %\nand\r::error::x")], Gate()))
     assert "\n" not in line
     assert "\r" not in line
     assert "50 %25%0Aand%0D" in line
 
 
 def test_a_failure_that_is_known_is_no_error(rows):
-    assert github.error_commands(decide([*rows.many(3), *rows.many(3, "invalid")], Gate(), accepting(STALE))) == []
+    assert (
+        github.render_annotations(evaluate_gate([*rows.many(3), *rows.many(3, "invalid")], Gate(), accepting(STALE)))
+        == []
+    )
 
 
 @pytest.mark.parametrize("letter", ["x", "ü", "漢"])
 def test_a_summary_is_under_a_mebibyte_and_ends_with_a_whole_line(letter):
-    short = github.step_summary(f"{letter}\n")
-    long = github.step_summary(f"{letter * 100}\n" * 20_000)
+    short = github.truncate_step_summary(f"{letter}\n")
+    long = github.truncate_step_summary(f"{letter * 100}\n" * 20_000)
     assert short == f"{letter}\n"
     assert len(long.encode()) < 1 << 20
-    assert long.endswith(github._CUT)
-    assert set(long.removesuffix(github._CUT).splitlines()) == {letter * 100}
+    assert long.endswith(github._TRUNCATION_NOTICE)
+    assert set(long.removesuffix(github._TRUNCATION_NOTICE).splitlines()) == {letter * 100}
 
 
 def test_no_line_can_end_the_block_that_it_is_in():
     lines = ["```", "a ````` b", "<b>"]
-    assert markdown.fenced(lines) == ["``````text", *lines, "``````"]
+    assert markdown.render_code_block(lines) == ["``````text", *lines, "``````"]
 
 
 # -- the command
@@ -255,7 +261,7 @@ def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(spl
     code, _, err = splitbrain("gate", broken, "--baseline", "known.json", "--write-baseline", "new.json")
     assert code == 2
     assert "known.json accepts whatever else fails in a run beside a failure that it lists" in err
-    written = read(tmp_path / "new.json")
+    written = read_baseline(tmp_path / "new.json")
     assert written.every_check
     assert old[1] in written.failures
     assert {(entry.note, entry.scope.mutant) for entry in written.failures if entry.scope} == {("issue 7", "C1")}

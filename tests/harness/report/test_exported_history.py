@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import Budget, Model, Operation, check, models
 from splitbrain.harness.report.exported_history import choose_history
-from splitbrain.harness.report.regression_test import recorded
+from splitbrain.harness.report.regression_test import render_recorded_test
 
 ARTEFACT = SimpleNamespace(failure=None, version="1", seed=1, definition=SimpleNamespace(environment="local", name="x"))
 
@@ -34,7 +34,7 @@ ADDS = [("add", number, None) for number in range(20)]
     ],
 )
 def test_the_exported_test_fails_as_expected(model, calls, size):
-    text = recorded(ARTEFACT, choose_history(check(sequence(*calls), model).violation, Budget()))
+    text = render_recorded_test(ARTEFACT, choose_history(check(sequence(*calls), model).violation, Budget()))
     module = {}
     exec(text, module)
     assert len(module["WINDOW"]) == size

@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.harness.cli import call
 from splitbrain.harness.report.image import save_image
-from splitbrain.harness.report.page.collect import report
+from splitbrain.harness.report.page.collect import build_report
 
 # matplotlib only warns about a missing glyph, or about a text that leaves no room for the charts.
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -44,6 +44,6 @@ def test_a_text_is_drawn_literally(text, shown, tmp_path):
 
 
 def test_the_title_of_a_failure_may_have_any_characters(tmp_path):
-    data = report(write_stale_read(tmp_path / "h.jsonl", "a")).data
+    data = build_report(write_stale_read(tmp_path / "h.jsonl", "a")).data
     save_image(data, "$5 for #1, $7 for #2 \ud800\0" + "\n" * 1000, tmp_path / "h.png")
     assert (tmp_path / "h.png").read_bytes().startswith(b"\x89PNG")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign.find import campaigns
+from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.errors import UsageError
@@ -197,7 +197,7 @@ def test_a_run_with_a_schedule_names_its_own_code_to_be_run_again(kv):
 def test_a_campaign_with_own_code_is_continued_with_the_command_that_it_names(own_workload, capfd):
     words = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--seeds", "1"]
     call(["campaign", *words, "--workload", f"register,{own_workload}", "--runs", "1"])
-    (campaign,) = campaigns(Path("store"))
+    (campaign,) = list_campaigns(Path("store"))
     command = campaign.definition().resume_command(campaign.path)
     assert call(["campaign", str(campaign.path), "--resume"]) == 254
     assert f"if you trust that, add {command.partition('--resume ')[2]}\n" in capfd.readouterr().err

@@ -1,17 +1,17 @@
-// Each node over time: when it was down, when it led and in which term, how far its log had been committed and applied,
-// and how wrong its clock was.
+// The chart of the nodes: downtime, leadership and terms, committed and applied log indexes,
+// and clock offsets.
 
 const NODE_HEIGHT = 54;
 
 const clusterHeight = () => page.nodes.length * NODE_HEIGHT + 4;
 
 function paintCluster(context, width, height) {
-  grid(context, width, height);
+  drawGrid(context, width, height);
   const highest = Math.max(1, ...page.nodes.flatMap((node) => node.commit.map(([, index]) => index)));
   page.nodes.forEach((node, number) => {
     const top = number * NODE_HEIGHT + 4;
-    label(context, node.name, top + 8);
-    inPlot(context, width, height, () => {
+    drawLabel(context, node.name, top + 8);
+    clipToPlot(context, width, height, () => {
       paintRoles(context, width, node, top);
       paintSteps(context, width, node.commit, (index) => top + 48 - (index / highest) * 18, []);
       paintSteps(context, width, node.applied, (index) => top + 48 - (index / highest) * 18, [2, 2]);
@@ -27,12 +27,12 @@ function paintRoles(context, width, node, top) {
     context.fillRect(from, top + 7, to - from, 2);
     if (life.begin_ms > span.begin) paintCross(context, from, top + 8);
   }
-  for (const reign of node.reigns) {
-    const from = axis.x(reign.begin_ms, width), to = axis.x(reign.end_ms ?? span.end, width);
+  for (const leadership of node.reigns) {
+    const from = axis.x(leadership.begin_ms, width), to = axis.x(leadership.end_ms ?? span.end, width);
     context.fillStyle = colours.ok;
     context.fillRect(from, top, Math.max(2, to - from), 16);
     context.fillStyle = colours.paper;
-    write(context, `leads, term ${reign.term}`, Math.max(from, LEFT) + 4, top + 8, to - Math.max(from, LEFT) - 6);
+    drawTextIfFits(context, `leads, term ${leadership.term}`, Math.max(from, LEFT) + 4, top + 8, to - Math.max(from, LEFT) - 6);
   }
   for (const clock of node.clocks) {
     const from = axis.x(clock.begin_ms, width), to = axis.x(clock.end_ms ?? span.end, width);
@@ -49,7 +49,7 @@ function paintCross(context, x, y) {
   context.stroke();
 }
 
-// Each value holds until the next one. What is out of sight is not drawn: its dashes would be, one by one.
+// Draws a step function. Points outside the view are skipped, because the browser would still compute each dash.
 function paintSteps(context, width, points, yOf, dash) {
   context.strokeStyle = colours.ink;
   context.setLineDash(dash);
@@ -72,9 +72,9 @@ function findNode(x, y, width) {
   if (!node || x < LEFT) return null;
   const ms = axis.time(x, width);
   const during = (periods) => periods.find((period) => isDuring(period, ms));
-  const latest = (points) => points[firstAtLeast(points.map(([at]) => at), ms) - 1]?.[1];
-  const reign = during(node.reigns), clock = during(node.clocks);
-  const state = !during(node.lives) ? "down" : reign ? "leader" : "not leading";
+  const latest = (points) => points[lowerBound(points.map(([at]) => at), ms) - 1]?.[1];
+  const leadership = during(node.reigns), clock = during(node.clocks);
+  const state = !during(node.lives) ? "down" : leadership ? "leader" : "not leading";
   return [
     ["node", node.name],
     ["state", state],

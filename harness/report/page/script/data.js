@@ -12,53 +12,53 @@ const span = { begin: page.begin_ms, end: Math.max(page.end_ms, page.begin_ms + 
 function decode(columns) {
   const count = columns.call_us.length;
   const call = new Float64Array(count), end = new Float64Array(count);
-  let at = 0;
+  let callUs = 0;
   for (let i = 0; i < count; i++) {
-    at += columns.call_us[i]; // each is the distance from the one before
-    call[i] = at / 1000;
-    end[i] = columns.took_us[i] < 0 ? NaN : (at + columns.took_us[i]) / 1000;
+    callUs += columns.call_us[i]; // call times are delta-encoded
+    call[i] = callUs / 1000;
+    end[i] = columns.took_us[i] < 0 ? NaN : (callUs + columns.took_us[i]) / 1000;
   }
   return { ...columns, count, call, end, status: Uint8Array.from(columns.status) };
 }
 
-const placesOf = [OK, FAIL, INFO].map((status) => {
-  const places = new Int32Array(operations.count);
+const indexesByStatus = [OK, FAIL, INFO].map((status) => {
+  const indexes = new Int32Array(operations.count);
   let count = 0;
-  for (let i = 0; i < operations.count; i++) if (operations.status[i] === status) places[count++] = i;
-  return places.subarray(0, count);
+  for (let i = 0; i < operations.count; i++) if (operations.status[i] === status) indexes[count++] = i;
+  return indexes.subarray(0, count);
 });
 
-const textOf = (number) => operations.texts[number];
+const getText = (number) => operations.texts[number];
 
-function headline(i) {
+function formatOperation(i) {
   const { f, key, argument, answer } = operations;
-  return [textOf(f[i]), key[i] < 0 ? "" : `[${textOf(key[i])}]`, textOf(argument[i]), textOf(answer[i])].filter(Boolean).join(" ");
+  return [getText(f[i]), key[i] < 0 ? "" : `[${getText(key[i])}]`, getText(argument[i]), getText(answer[i])].filter(Boolean).join(" ");
 }
 
-// Everything that is known of an operation, as pairs of a name and a text.
-function details(i) {
+// Returns the tooltip of operation `i` as [name, text] pairs.
+function describeOperation(i) {
   const { process, line, return_line, status } = operations;
   const returned = !Number.isNaN(operations.end[i]);
   return [
-    ["operation", headline(i)],
-    ["process", textOf(process[i])],
+    ["operation", formatOperation(i)],
+    ["process", getText(process[i])],
     ["status", STATUS[status[i]] + (status[i] === INFO ? ": may take effect at any later time, or never" : "")],
-    ["called", inMs(operations.call[i])],
-    ["returned", returned ? `${inMs(operations.end[i])}, after ${inMs(operations.end[i] - operations.call[i])}` : "never"],
+    ["called", formatMs(operations.call[i])],
+    ["returned", returned ? `${formatMs(operations.end[i])}, after ${formatMs(operations.end[i] - operations.call[i])}` : "never"],
     ["history", line[i] ? `line ${line[i]}${return_line[i] ? ` and ${return_line[i]}` : ""}` : ""],
   ].filter(([, text]) => text);
 }
 
-function inMs(ms) {
+function formatMs(ms) {
   return `${ms.toLocaleString("en", { maximumFractionDigits: ms < 10 ? 3 : 1 })} ms`;
 }
 
-// The first position in an ascending array whose value is at least `wanted`.
-function firstAtLeast(ascending, wanted) {
+// Returns the first index in an ascending array whose value is at least `target`.
+function lowerBound(ascending, target) {
   let low = 0, high = ascending.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (ascending[middle] < wanted) low = middle + 1;
+    if (ascending[middle] < target) low = middle + 1;
     else high = middle;
   }
   return low;

@@ -1,8 +1,8 @@
 // Faults: a row for each kind, and bands across every other chart.
 
 const FAULT_ROW = 18;
-const kindsOfFaults = [...new Set(faults.map((fault) => fault.request.split(":")[0]))];
-const faultsHeight = () => kindsOfFaults.length * FAULT_ROW + 4;
+const faultKinds = [...new Set(faults.map((fault) => fault.request.split(":")[0]))];
+const faultsHeight = () => faultKinds.length * FAULT_ROW + 4;
 
 function shadeFaults(context, width, height) {
   context.fillStyle = colours.fault;
@@ -20,30 +20,30 @@ function shadeFaults(context, width, height) {
 }
 
 function paintFaults(context, width) {
-  kindsOfFaults.forEach((kind, row) => {
-    label(context, kind, row * FAULT_ROW + 10);
-    inPlot(context, width, faultsHeight(), () => {
+  faultKinds.forEach((kind, row) => {
+    drawLabel(context, kind, row * FAULT_ROW + 10);
+    clipToPlot(context, width, faultsHeight(), () => {
       for (const fault of faults) {
         if (fault.request.split(":")[0] !== kind) continue;
         const from = axis.x(fault.begin_ms, width), to = axis.x(fault.end_ms ?? span.end, width);
         context.fillStyle = colours.fail;
         context.fillRect(from, row * FAULT_ROW + 3, Math.max(2, to - from - 1), 14);
         context.fillStyle = colours.paper;
-        write(context, fault.target, Math.max(from, LEFT) + 4, row * FAULT_ROW + 10, to - Math.max(from, LEFT) - 6);
+        drawTextIfFits(context, fault.target, Math.max(from, LEFT) + 4, row * FAULT_ROW + 10, to - Math.max(from, LEFT) - 6);
       }
     });
   });
 }
 
 function findFault(x, y, width) {
-  const ms = axis.time(x, width), kind = kindsOfFaults[Math.floor((y - 1) / FAULT_ROW)];
-  const found = faults.find((one) => one.request.split(":")[0] === kind && isDuring(one, ms));
-  return x > LEFT && found ? describeFault(found) : null;
+  const ms = axis.time(x, width), kind = faultKinds[Math.floor((y - 1) / FAULT_ROW)];
+  const active = faults.find((fault) => fault.request.split(":")[0] === kind && isDuring(fault, ms));
+  return x > LEFT && active ? describeFault(active) : null;
 }
 
 function faultAt(x, width) {
-  const found = faults.filter((fault) => isDuring(fault, axis.time(x, width)));
-  return x > LEFT && found.length ? found.flatMap(describeFault) : null;
+  const active = faults.filter((fault) => isDuring(fault, axis.time(x, width)));
+  return x > LEFT && active.length ? active.flatMap(describeFault) : null;
 }
 
 const isDuring = (period, ms) => period.begin_ms <= ms && ms <= (period.end_ms ?? span.end);
@@ -52,7 +52,7 @@ function describeFault(fault) {
   return [
     ["fault", fault.request],
     ["target", fault.target],
-    ["in force", `${inMs(fault.begin_ms)} to ${fault.end_ms === null ? "the end" : inMs(fault.end_ms)}`],
+    ["active", `${formatMs(fault.begin_ms)} to ${fault.end_ms === null ? "the end" : formatMs(fault.end_ms)}`],
     ["evidence", fault.evidence],
   ];
 }

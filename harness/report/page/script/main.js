@@ -1,63 +1,63 @@
-// Puts the parts together: the tooltip, the buttons, and what is drawn first.
+// The entry point: sets up the tooltip, the controls and the charts, and draws them for the first time.
 
 const tooltip = document.getElementById("tooltip");
 
-// Pairs of a name and a text; as text only, for it comes from whoever made the history.
+// Shows [name, text] pairs. They are inserted as text, never as HTML, because the history is untrusted.
 function showTooltip(pairs, x, y) {
   tooltip.hidden = !pairs;
   if (!pairs) return;
-  tooltip.replaceChildren(...pairs.flatMap(([name, text]) => [element("dt", name), element("dd", text)]));
+  tooltip.replaceChildren(...pairs.flatMap(([name, text]) => [createTextElement("dt", name), createTextElement("dd", text)]));
   const { offsetWidth: width, offsetHeight: height } = tooltip;
   tooltip.style.left = `${Math.max(4, Math.min(x + 14, innerWidth - width - 8))}px`;
   tooltip.style.top = `${Math.max(4, y + 18 + height > innerHeight ? y - height - 10 : y + 18)}px`;
 }
 
-function element(name, text) {
-  const made = document.createElement(name);
-  made.textContent = text;
-  return made;
+function createTextElement(name, text) {
+  const node = document.createElement(name);
+  node.textContent = text;
+  return node;
 }
 
-function showWindow() {
+function zoomToFailure() {
   const { begin_ms, end_ms } = page.window;
   const margin = Math.max((end_ms - begin_ms) * 0.5, (span.end - span.begin) / 1000);
   axis.show(begin_ms - margin, end_ms + margin);
-  scroller.scrollTop = Math.min(...page.window.operations.map((i) => rows.of[i])) * ROW - MOST_HEIGHT / 3;
+  scroller.scrollTop = Math.min(...page.window.operations.map((i) => rows.of[i])) * ROW - MAX_HEIGHT / 3;
 }
 
 const on = (id, event, action) => document.getElementById(id)?.addEventListener(event, action);
 
-on("jump", "click", showWindow);
+on("jump", "click", zoomToFailure);
 on("whole", "click", KEYS[0]);
 on("closer", "click", KEYS["+"]);
 on("farther", "click", KEYS["-"]);
 on("search", "input", (event) => search(event.target.value));
-on("search", "keydown", (event) => event.key === "Enter" && pick(event.shiftKey ? -1 : 1));
+on("search", "keydown", (event) => event.key === "Enter" && selectNext(event.shiftKey ? -1 : 1));
 on("rows", "change", (event) => {
-  arrange(event.target.value);
+  assignRows(event.target.value);
   scroller.scrollTop = 0;
   redraw();
 });
-if (page.window) KEYS.c = showWindow;
+if (page.window) KEYS.c = zoomToFailure;
 
 function paintRuler(context, width, height) {
   context.fillStyle = colours.ink;
-  for (const [ms, text] of marks(width)) context.fillText(text, Math.min(axis.x(ms, width) + 3, width - 40), height / 2);
+  for (const [ms, text] of computeTicks(width)) context.fillText(text, Math.min(axis.x(ms, width) + 3, width - 40), height / 2);
 }
 
 readColours();
-arrange("process");
+assignRows("process");
 measureLatency();
-chart("ruler", () => 22, paintRuler);
-chart("faults", faultsHeight, paintFaults, findFault);
-chart("timeline", timelineHeight, paintTimeline, findOperation);
-chart("latency", () => PLOT_HEIGHT, paintLatency, findLatency);
-chart("rate", rateHeight, paintRate, findRate);
-chart("cluster", clusterHeight, paintCluster, findNode);
-recallView();
-drawStale(isInSight);
+addChart("ruler", () => 22, paintRuler);
+addChart("faults", faultsHeight, paintFaults, findFault);
+addChart("timeline", timelineHeight, paintTimeline, findOperation);
+addChart("latency", () => PLOT_HEIGHT, paintLatency, findLatency);
+addChart("rate", rateHeight, paintRate, findRate);
+addChart("cluster", clusterHeight, paintCluster, findNode);
+restoreViewFromUrl();
+drawStale(isVisible);
 new ResizeObserver(redraw).observe(document.body);
-addEventListener("scroll", () => drawStale(isInSight), { passive: true });
+addEventListener("scroll", () => drawStale(isVisible), { passive: true });
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => (readColours(), redraw()));
 addEventListener("beforeprint", () => {
   readColours();

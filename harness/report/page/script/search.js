@@ -1,20 +1,20 @@
-// Finding operations: by value, key, process and type. `key:6 type:fail 105` asks for all three at once.
+// Searches operations by value, key, process and type. All terms of a query such as `key:6 type:fail 105` must match.
 
-let matches = null; // for each operation whether it matches; null when nothing is searched for
-let picked = null; // the operation that keys have moved to
+let matches = null; // for each operation whether it matches; null if there is no query
+let selected = null; // the index of the operation selected with the keyboard
 
 const FIELDS = {
-  key: (i, wanted) => operations.key[i] >= 0 && textOf(operations.key[i]).toLowerCase() === wanted,
-  process: (i, wanted) => textOf(operations.process[i]) === wanted,
-  type: (i, wanted) => STATUS[operations.status[i]] === wanted || textOf(operations.f[i]).toLowerCase() === wanted,
-  value: (i, wanted) => hasWord(textOf(operations.argument[i]), wanted) || hasWord(textOf(operations.answer[i]), wanted),
+  key: (i, term) => operations.key[i] >= 0 && getText(operations.key[i]).toLowerCase() === term,
+  process: (i, term) => getText(operations.process[i]) === term,
+  type: (i, term) => STATUS[operations.status[i]] === term || getText(operations.f[i]).toLowerCase() === term,
+  value: (i, term) => hasWord(getText(operations.argument[i]), term) || hasWord(getText(operations.answer[i]), term),
 };
 
 // `12` is found in `[11, 12]`, not in `112`.
-function hasWord(text, wanted) {
+function hasWord(text, term) {
   const lower = text.toLowerCase();
-  for (let at = lower.indexOf(wanted); at >= 0; at = lower.indexOf(wanted, at + 1)) {
-    if (!/\w/.test(lower[at - 1] ?? "") && !/\w/.test(lower[at + wanted.length] ?? "")) return true;
+  for (let offset = lower.indexOf(term); offset >= 0; offset = lower.indexOf(term, offset + 1)) {
+    if (!/\w/.test(lower[offset - 1] ?? "") && !/\w/.test(lower[offset + term.length] ?? "")) return true;
   }
   return false;
 }
@@ -22,32 +22,32 @@ function hasWord(text, wanted) {
 function search(query) {
   const terms = query.trim().toLowerCase().split(/\s+/).filter(Boolean).map((word) => {
     const [field, ...rest] = word.split(":");
-    return field in FIELDS && rest.length ? [FIELDS[field], rest.join(":")] : [anywhere, word];
+    return field in FIELDS && rest.length ? [FIELDS[field], rest.join(":")] : [matchesAnyField, word];
   });
-  picked = null;
+  selected = null;
   matches = terms.length ? new Uint8Array(operations.count) : null;
   let count = 0;
   for (let i = 0; matches && i < operations.count; i++) {
-    if (terms.every(([matching, wanted]) => matching(i, wanted))) count += matches[i] = 1;
+    if (terms.every(([matching, term]) => matching(i, term))) count += matches[i] = 1;
   }
   document.getElementById("found").textContent = matches ? `${count} of ${operations.count} operations` : "";
   redraw();
 }
 
-const anywhere = (i, wanted) => Object.values(FIELDS).some((matching) => matching(i, wanted));
+const matchesAnyField = (i, term) => Object.values(FIELDS).some((matching) => matching(i, term));
 
-// Move to the next or previous match (of all operations if nothing is searched for), and say what it is.
-function pick(step) {
-  const first = step > 0 ? firstAtLeast(operations.call, axis.begin) - 1 : firstAtLeast(operations.call, axis.end);
-  let i = (picked ?? first) + step;
+// Selects the next or previous match (or operation, if there is no query), and announces it to screen readers.
+function selectNext(step) {
+  const first = step > 0 ? lowerBound(operations.call, axis.begin) - 1 : lowerBound(operations.call, axis.end);
+  let i = (selected ?? first) + step;
   while (i >= 0 && i < operations.count && matches && !matches[i]) i += step;
   if (i < 0 || i >= operations.count) return;
-  picked = i;
+  selected = i;
   const call = operations.call[i];
   if (call < axis.begin || call > axis.end) axis.pan((call - (axis.begin + axis.end) / 2) / (axis.end - axis.begin));
-  document.getElementById("spoken").textContent = details(i).map((pair) => pair.join(" ")).join("; ");
+  document.getElementById("spoken").textContent = describeOperation(i).map((pair) => pair.join(" ")).join("; ");
   redraw();
 }
 
-KEYS.n = () => pick(1);
-KEYS.p = () => pick(-1);
+KEYS.n = () => selectNext(1);
+KEYS.p = () => selectNext(-1);

@@ -28,7 +28,7 @@ def watched():
         output, clock = io.StringIO(), Clock()
         console = Console(file=output, force_terminal=terminal, width=200, highlight=False)
         with CampaignProgress("night", clock, console) as progress:
-            progress.started(100, before)
+            progress.campaign_started(100, before)
             for row in rows:
                 clock.seconds += every_s
                 progress.run_ended(row)

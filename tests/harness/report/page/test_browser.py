@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from splitbrain.harness.report.page.collect import report
+from splitbrain.harness.report.page.collect import build_report
 from support import ROOT
 from support.browser_page import VIEW, Opened
 
@@ -32,7 +32,7 @@ CAUSES = {
 
 def written(run: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     target = tmp_path_factory.mktemp("page") / "report.html"
-    target.write_text(report(run).page())
+    target.write_text(build_report(run).render_html())
     return target
 
 
@@ -67,9 +67,9 @@ def test_whatever_a_history_says_is_only_text(browser: Browser, tmp_path: Path) 
     ends = {"type": "ok", "value": hostile, "time": 2_000_000_000, "index": 1}
     lines = [event | {"type": "invoke", "value": hostile, "time": 1_000_000_000, "index": 0}, event | ends]
     (tmp_path / "h.jsonl").write_text("".join(f"{json.dumps(line)}\n" for line in lines))
-    (tmp_path / "h.html").write_text(report(tmp_path / "h.jsonl").page())
+    (tmp_path / "h.html").write_text(build_report(tmp_path / "h.jsonl").render_html())
     opened = Opened(browser, tmp_path / "h.html")
-    opened.page.evaluate("showTooltip(details(0), 10, 10)")
+    opened.page.evaluate("showTooltip(describeOperation(0), 10, 10)")
     assert "<img src=x onerror=alert(1)><script>alert(2)</script>\\u202eevil" in opened.page.inner_text("#tooltip")
     assert opened.page.locator("img").count() == 0
     opened.close()
@@ -78,7 +78,7 @@ def test_whatever_a_history_says_is_only_text(browser: Browser, tmp_path: Path) 
 def test_search_counts_what_matches(opened: Opened) -> None:
     opened.page.fill("#search", "key:0 type:read")
     wanted = opened.page.evaluate(
-        "operations.f.filter((f, i) => textOf(f) === 'read' && textOf(operations.key[i]) === '0').length"
+        "operations.f.filter((f, i) => getText(f) === 'read' && getText(operations.key[i]) === '0').length"
     )
     assert opened.page.inner_text("#found").startswith(f"{wanted} of ")
 
@@ -99,11 +99,11 @@ def test_keys_zoom_pan_and_name_the_next_operation(opened: Opened) -> None:
 def test_hovering_tells_all_about_an_operation(opened: Opened) -> None:
     opened.page.click("#jump")
     place = "(() => { const i = page.window.operations[0]; return [axis.x(operations.call[i], "
-    place += "document.getElementById('timeline').clientWidth) + 1, topOf(rows.of[i]) + ROW / 2]; })()"
+    place += "document.getElementById('timeline').clientWidth) + 1, getRowTop(rows.of[i]) + ROW / 2]; })()"
     x, y = opened.page.evaluate(place)
     opened.page.hover("#timeline", position={"x": x, "y": y})
     told = opened.page.inner_text("#tooltip")
-    assert opened.page.evaluate("headline(page.window.operations[0])") in told
+    assert opened.page.evaluate("formatOperation(page.window.operations[0])") in told
     assert "process" in told
     assert "line" in told
 

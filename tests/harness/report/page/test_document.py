@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.catalogue.saved_run import read_results
-from splitbrain.harness.report.page.collect import report
-from splitbrain.harness.report.page.columns import thinned
+from splitbrain.harness.report.page.collect import build_report
+from splitbrain.harness.report.page.columns import sample_indexes
 from splitbrain.harness.report.page.data import PageData
 from splitbrain.harness.workloads.register import Register
 
@@ -45,25 +45,25 @@ def history(path: Path, *operations: tuple[int, str, object, object, str]) -> Pa
 
 
 def test_it_names_the_verdict_the_operations_and_the_faults_in_force(stale_read: Path) -> None:
-    made = report(stale_read)
-    page = made.page()
+    made = build_report(stale_read)
+    page = made.render_html()
     assert "no single correct copy could have given these answers" in page
     assert "Counterexample: 2 of " in page
-    assert re.search("Faults in force</dt><dd><strong>(partition|pause|clock|kill)", page)
+    assert re.search("Active faults</dt><dd><strong>(partition|pause|clock|kill)", page)
     assert f"splitbrain replay {stale_read}" in page
     assert made.data.window is not None
     assert len(made.data.window.operations) == 2
 
 
 def test_every_operation_is_in_its_data(stale_read: Path) -> None:
-    made = report(stale_read)
+    made = build_report(stale_read)
     invoked = sum(b'"invoke"' in line and b"nemesis" not in line for line in (stale_read / "history.jsonl").open("rb"))
-    assert data_of(made.page()) == made.data
+    assert data_of(made.render_html()) == made.data
     assert len(made.data.operations.call_us) == invoked
 
 
 def test_nodes_show_who_led(stale_read: Path) -> None:
-    nodes = report(stale_read).data.nodes
+    nodes = build_report(stale_read).data.nodes
     assert [node.name for node in nodes] == ["n1", "n2", "n3", "n4", "n5"]
     terms = sorted(reign.term for node in nodes for reign in node.reigns)
     assert terms == sorted(set(terms)), "one leader a term"
@@ -73,20 +73,20 @@ def test_a_run_whose_history_was_not_kept_is_shown_by_its_results(stale_read: Pa
     for name in ("results.json", "test.json"):
         shutil.copy(stale_read / name, tmp_path)
     total = json.loads((tmp_path / "results.json").read_text())["operations"]["total"]
-    page = report(tmp_path).page()
+    page = build_report(tmp_path).render_html()
     assert f"; {total:,} operations: " in page
     assert "The history was not kept" in page
 
 
 def test_a_valid_history_has_no_counterexample(tmp_path: Path) -> None:
-    made = report(history(tmp_path / "h.jsonl", (0, "write", 1, 1, "ok"), (1, "read", None, 1, "ok")))
-    assert made.story.verdict == "valid"
-    assert "Counterexample" not in made.page()
+    made = build_report(history(tmp_path / "h.jsonl", (0, "write", 1, 1, "ok"), (1, "read", None, 1, "ok")))
+    assert made.content.verdict == "valid"
+    assert "Counterexample" not in made.render_html()
 
 
 def test_values_that_would_each_precede_the_next_are_shown_as_a_cycle(tmp_path: Path) -> None:
     operations = ((0, "write", 1, 1, "ok"), (1, "write", 2, 2, "ok"), (2, "read", None, 1, "ok"))
-    page = report(history(tmp_path / "h.jsonl", *operations)).page()
+    page = build_report(history(tmp_path / "h.jsonl", *operations)).render_html()
     assert "The order of the values is a cycle" in page
     assert "<li>1 before 2: " in page
     assert "<li>2 before 1: " in page
@@ -94,7 +94,7 @@ def test_values_that_would_each_precede_the_next_are_shown_as_a_cycle(tmp_path: 
 
 def test_a_history_cannot_add_markup(tmp_path: Path) -> None:
     path = history(tmp_path / "h.jsonl", (0, "write", HOSTILE, HOSTILE, "ok"), (1, "read", None, "else", "ok"))
-    page = report(path).page()
+    page = build_report(path).render_html()
     assert "alert(1)" in page
     assert "<script>alert" not in page
     assert 'onload="' not in page
@@ -104,7 +104,7 @@ def test_a_history_cannot_add_markup(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("count", "centre"), [(10, None), (1000, None), (1000, 0), (1000, 999), (1001, 500)])
 def test_a_long_history_is_thinned_but_not_around_the_counterexample(count: int, centre: int | None) -> None:
-    places = thinned(count, centre, [1], most=100)
+    places = sample_indexes(count, centre, [1], limit=100)
     assert len(places) <= max(101, min(count, 10))
     assert 1 in places
     assert list(places) == sorted(set(places))
@@ -114,12 +114,12 @@ def test_a_long_history_is_thinned_but_not_around_the_counterexample(count: int,
 
 
 def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    page = report(stale_read).page()
+    page = build_report(stale_read).render_html()
     monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
     monkeypatch.setattr(
-        "splitbrain.harness.report.page.collect._checked", lambda *_, **__: pytest.fail("it was checked")
+        "splitbrain.harness.report.page.collect._check_with_workload", lambda *_, **__: pytest.fail("it was checked")
     )
-    assert report(stale_read).page() == page
+    assert build_report(stale_read).render_html() == page
 
 
 def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Path, tmp_path: Path) -> None:
@@ -128,9 +128,9 @@ def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Pat
     for found in results["checks"].values():
         del found["violation"]
     (tmp_path / "run" / "results.json").write_text(json.dumps(results))
-    new, old = report(stale_read), report(tmp_path / "run")
+    new, old = build_report(stale_read), build_report(tmp_path / "run")
     assert old.data.window == new.data.window
-    assert old.story.evidence == new.story.evidence
+    assert old.content.evidence == new.content.evidence
     results["checks"]["invariants"]["reason"] = (  # as version 0.1.0 said it
         "Linearizable Reads (Raft 8): n1 served a read without confirming with a majority that it still led"
         " (n1/trace.jsonl:3, n1/trace.jsonl:28)"

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.report.page.collect import Report, report
+from splitbrain.harness.report.page.collect import Report, build_report
 from splitbrain.harness.report.page.data import FaultPeriod, Leadership, NodeTimeline, Period
 from support.browser_page import Opened
 
@@ -58,7 +58,7 @@ def fixed_run(folder: Path) -> Report:
     lines.sort(key=lambda line: line["time"])
     path = folder / "history.jsonl"
     path.write_text("".join(f"{json.dumps(line | {'index': index})}\n" for index, line in enumerate(lines)))
-    made = report(path)
+    made = build_report(path)
     faults = [
         FaultPeriod(3000, 6000, "partition", "n1 from n2, n3", "packets dropped"),
         FaultPeriod(7000, 8000, "kill", "n3", "killed"),
@@ -69,7 +69,7 @@ def fixed_run(folder: Path) -> Report:
         NodeTimeline("n2", [Period(0, None)], [Leadership(3600, None, 2)], [], commit, commit, []),
         NodeTimeline("n3", [Period(0, 7000), Period(8000, None)], [], [], commit, commit, []),
     ]
-    return Report(made.story, replace(made.data, workers=4, faults=faults, nodes=nodes))
+    return Report(made.content, replace(made.data, workers=4, faults=faults, nodes=nodes))
 
 
 def drawn(browser: Browser, page: str, folder: Path) -> dict[str, Picture]:
@@ -99,7 +99,9 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Report:
 @pytest.mark.slow
 @pytest.mark.parametrize("font", ["system-ui", "serif"])
 def test_every_view_looks_as_it_did(browser: Browser, run: Report, font: str, tmp_path: Path) -> None:
-    page = run.page().replace("system-ui", font).replace("Content-Security-Policy", "none")  # it knows the script
+    page = (
+        run.render_html().replace("system-ui", font).replace("Content-Security-Policy", "none")
+    )  # it knows the script
     views = drawn(browser, page, tmp_path)
     if os.environ.get("GOLDEN") == "draw" and font == "system-ui":
         for name, image in views.items():

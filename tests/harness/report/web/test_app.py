@@ -19,7 +19,7 @@ from urllib.parse import unquote_to_bytes
 
 import pytest
 
-from splitbrain.harness.report.page.collect import report
+from splitbrain.harness.report.page.collect import build_report
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
@@ -53,7 +53,7 @@ def store(stale_read: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     store = home / "store"
     failed = store / "test" / "failed"
     shutil.copytree(stale_read, failed)
-    (failed / "report.html").write_text(report(failed).page())
+    (failed / "report.html").write_text(build_report(failed).render_html())
     under_way = store / "test" / "under-way"
     shutil.copytree(stale_read, under_way)
     for name in ("results.json", "artefact.json", "report.html"):

@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from splitbrain.harness.report.web.single_flight import Shared
+from splitbrain.harness.report.web.single_flight import SingleFlightCache
 
 
 def test_an_answer_is_found_once_until_it_is_forgotten() -> None:
-    shared: Shared[int] = Shared()
+    shared: SingleFlightCache[int] = SingleFlightCache()
     begun, go_on = threading.Event(), threading.Event()
     found: list[int] = []
 
@@ -26,12 +26,12 @@ def test_an_answer_is_found_once_until_it_is_forgotten() -> None:
         assert begun.wait(30)
         go_on.set()
         assert [answer.result(30) for answer in answers] == [0, 0, 0]
-    shared.forget()
+    shared.clear()
     assert shared.get("runs", find) == 1
 
 
 def test_a_failure_is_not_kept() -> None:
-    shared: Shared[int] = Shared()
+    shared: SingleFlightCache[int] = SingleFlightCache()
     with pytest.raises(ZeroDivisionError):
         shared.get("runs", lambda: 1 // 0)
     assert shared.get("runs", lambda: 1) == 1
