@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import NoReturn, get_args
 
 from splitbrain.raft_impl.fault_files import faulty_files
-from splitbrain.raft_impl.node import Node, NodeConfig, Tuning
-from splitbrain.raft_impl.parts import UnknownMutantError, parts_of
+from splitbrain.raft_impl.node import Node, NodeConfig, Tuning, parts_of
+from splitbrain.raft_impl.parts import UnknownMutantError
 from splitbrain.raft_impl.server import DiskFailedError, EventLog, Server, ServerConfig
 from splitbrain.raft_impl.service import ReadMode
 from splitbrain.raft_impl.storage.files import DirectoryFiles, Files, count_boot

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from splitbrain.raft_impl.consensus_mutants import HalfRoundedDown
 from splitbrain.raft_impl.core import RaftCore
-from splitbrain.raft_impl.parts import MUTANTS, Mutant, UnknownMutantError, mutant, parts_of
+from splitbrain.raft_impl.parts import MUTANTS, Mutant, UnknownMutantError, mutant
 from splitbrain.raft_impl.quorum import Quorum
 from splitbrain.raft_impl.readonly import ConfirmedRead
 from splitbrain.raft_impl.register import Register
@@ -35,7 +35,8 @@ __all__ = ["MUTANTS", "Mutant", "UnknownMutantError", "find"]
 
 def find(mutant_id: str) -> Mutant:
     """Return the mutant with that id; raises UnknownMutantError."""
-    parts_of(mutant_id)
+    if mutant_id not in MUTANTS:
+        raise UnknownMutantError(f"unknown mutant {mutant_id!r}; known are {', '.join(MUTANTS)}")
     return MUTANTS[mutant_id]
 
 

@@ -1,6 +1,5 @@
 """The classes that a node is made of, and the known-bad variants that may take the place of one."""
 
-import importlib
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -50,13 +49,3 @@ def mutant(mutant_id: str, description: str, breaks: str) -> Callable[[type[_Var
         return variant
 
     return register
-
-
-def parts_of(mutant_id: str | None) -> Parts:
-    """Return the correct parts, or those of a mutant; raises UnknownMutantError."""
-    if mutant_id is None:
-        return Parts()
-    importlib.import_module("splitbrain.raft_impl.mutants")  # not loaded unless one is requested
-    if mutant_id not in MUTANTS:
-        raise UnknownMutantError(f"unknown mutant {mutant_id!r}; known are {', '.join(MUTANTS)}")
-    return MUTANTS[mutant_id].parts

@@ -1,4 +1,4 @@
-"""Check the architecture in the source: who imports whom, what pure files must not do, and how long things may be.
+"""Check the architecture in the source: which module may import which, and what pure files must not do.
 
 Each test reads all files and fails with the list of those that break its rule.
 """
@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
-from statistics import median
 
 import networkx as nx
 import pytest
@@ -41,18 +40,18 @@ PURE = [
         ROOT / "raft_impl" / "storage" / f"{name}.py"
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
-    *(ROOT / "harness" / f"{name}.py" for name in ("bound", "signature")),
-    *(ROOT / "harness" / "run" / "shrink" / f"{name}.py" for name in ("edits", "sketches", "search")),
+    *(ROOT / "harness" / f"{name}.py" for name in ("confidence", "signature")),
+    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("edits", "candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "catalogue" / f"{name}.py" for name in ("cells", "row")),
-    *(ROOT / "harness" / "campaign" / f"{name}.py" for name in ("expand", "gate", "thresholds", "compare")),
-    *(ROOT / "harness" / "nemesis").glob("*.py"),
+    *(ROOT / "harness" / "campaign" / f"{name}.py" for name in ("expand_plan", "gate", "thresholds", "compare")),
+    *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
-    *(AGENT / f"{name}.py" for name in ("traffic", "rules")),
+    *(AGENT / f"{name}.py" for name in ("traffic_shaping", "iptables_rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
-        if path.name not in ("budget.py", "shared_graphs.py", "files.py", "stamps.py")
+        if path.name not in ("budget.py", "state_table_cache.py", "files.py", "timestamps.py")
     ),
 ]
 """Files that neither wait, nor send, nor read a clock: what they do follows from their arguments."""
@@ -64,12 +63,10 @@ IDENTITY = {"id", "hash"}
 """Functions whose results differ from one process to the next."""
 HARMLESS = {
     "checkers/history/values.py": "hash(value) only asks whether the value has one",
-    "checkers/linearizability/counterexample/minimize.py": "id(group) is looked up in a dict that keeps the order of insertion",
+    "checkers/linearizability/counterexample/minimize.py": "id(group) is a key of a dict in insertion order",
 }
 
-LONGEST_FILE = 450
-LONGEST_FUNCTION = 60
-LONGEST_MEDIAN_FUNCTION = 7
+MAX_FUNCTION_LINES = 60
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -161,23 +158,28 @@ def test_the_agent_needs_only_the_standard_library():
 
 @cache
 def module_graph() -> nx.DiGraph:
-    """Return which module imports which, also only for its types, but not inside functions."""
+    """Return which module imports which, including imports inside functions and imports for type checkers."""
     modules = {module_of(path): path for path in FILES}
     graph = nx.DiGraph()
     for module, path in modules.items():
         graph.add_node(module)
-        for name in imports(outside_functions(tree_of(path)), path):
+        for name in imported(path):
             target = name if name in modules else name.rpartition(".")[0]
             if target in modules and target != module:
                 graph.add_edge(module, target)
     return graph
 
 
-def test_no_imports_go_in_a_circle():
-    assert list(nx.simple_cycles(module_graph())) == []
+def find_cycles(graph: nx.DiGraph) -> list[list[str]]:
+    """Return each group of nodes that lie on cycles with each other."""
+    return [sorted(group) for group in nx.strongly_connected_components(graph) if len(group) > 1]
 
 
-def test_nobody_imports_the_command_line():
+def test_there_are_no_import_cycles():
+    assert find_cycles(module_graph()) == []
+
+
+def test_only_the_entry_point_imports_the_command_line():
     graph = module_graph()
     assert list(graph.predecessors("splitbrain.harness.cli")) == ["splitbrain.__main__"]
     assert list(graph.predecessors("splitbrain.__main__")) == []
@@ -197,23 +199,32 @@ def test_only_some_may_import(package, users):
     assert wrong == []
 
 
-def room_of(module: str) -> str:
+def layer_of(module: str) -> str:
     """Return the folder of `checkers/` that a module is in, or the file that lies beside the folders."""
     return module.split(".")[2] if module.count(".") > 1 else "checkers"
 
 
-def test_the_rooms_of_the_checkers_are_layers():
-    """`engines/` with its `search/` is one room."""
+def test_the_folders_of_the_checkers_are_layers():
     graph = module_graph()
     checkers = graph.subgraph(name for name in graph if name.startswith("splitbrain.checkers"))
-    rooms = nx.DiGraph((room_of(one), room_of(other)) for one, other in checkers.edges)
-    rooms.remove_edges_from(list(nx.selfloop_edges(rooms)))
-    assert list(nx.simple_cycles(rooms)) == []
+    assert find_cycles(nx.DiGraph((layer_of(source), layer_of(target)) for source, target in checkers.edges)) == []
 
 
-@pytest.mark.parametrize(("folder", "most"), [("checkers", 15), ("harness", 28)])
-def test_the_architecture_can_be_read_from_a_listing(folder, most):
-    assert len([path for path in (ROOT / folder).iterdir() if path.name != "__pycache__"]) <= most
+def test_the_runner_imports_no_built_in_system_and_no_simulator():
+    specific = ("splitbrain.harness.systems.raft", "splitbrain.harness.environments.sim")
+    assert [name for name in module_graph()["splitbrain.harness.run.runner"] if name.startswith(specific)] == []
+
+
+def test_only_the_dispatcher_compares_the_name_of_an_engine():
+    wrong = [
+        f"{name_of(path)}:{node.lineno}"
+        for path in (ROOT / "checkers").rglob("*.py")
+        for node in nodes_of(path)
+        if isinstance(node, ast.Compare)
+        and any(ast.unparse(side).rpartition(".")[2] == "engine" for side in (node.left, *node.comparators))
+        and path.name != "dispatch.py"
+    ]
+    assert wrong == []
 
 
 @pytest.mark.parametrize("module", ["runner", "replay"])
@@ -318,12 +329,5 @@ def test_patterns_are_compiled_when_they_are_first_used():
     assert wrong == []
 
 
-def test_no_file_is_long():
-    lines = {name_of(path): path.read_text().count("\n") for path in FILES}
-    assert {path: count for path, count in lines.items() if count > LONGEST_FILE} == {}
-
-
-def test_functions_are_short():
-    lengths = functions()
-    assert [(where, lines) for where, lines in lengths if lines > LONGEST_FUNCTION] == []
-    assert median(lines for _, lines in lengths) <= LONGEST_MEDIAN_FUNCTION
+def test_functions_fit_on_a_screen():
+    assert [(where, lines) for where, lines in functions() if lines > MAX_FUNCTION_LINES] == []

@@ -18,16 +18,16 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
     engines = {(result.engine, result.why) for result in results}
     if first:
         engines.add((first.decision.engine, first.decision.why))
-    count = len({result.key for result in results}) + (first.count if first else 0)
+    count = _count_keys(results) + (first.count if first else 0)
     verdict = merge(result.verdict for result in results)
     worst = [result for result in results if result.verdict is verdict]
-    checked = f"{keys} keys" if count == keys else f"{count} checked keys, of {keys} in all"
     if verdict is Verdict.VALID:
         reason = valid_reason(len(history), keys)
     elif worst[0].violation is not None:
-        reason = format_invalid_reason(worst[0].violation, f" {len({result.key for result in worst})} of {checked}.")
+        reason = format_invalid_reason(worst[0].violation, f" {_format_share(_count_keys(worst), count, keys)}.")
     else:
-        reason = f"key {one_line(format_key(worst[0].key))}: {worst[0].reason} (undecided: {len(worst)} of {checked})"
+        share = _format_share(len(worst), count, keys)
+        reason = f"key {one_line(format_key(worst[0].key))}: {worst[0].reason} (undecided: {share})"
     whole = Result(
         verdict=verdict,
         reason=reason,
@@ -40,3 +40,25 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
         question=next((result.question for result in worst if result.question), ""),
     )
     return whole._prepend_keys_lazily(first) if first else whole
+
+
+def drop_partial_key_count(result: Result) -> str:
+    """Return the reason of an invalid result without its count of invalid keys, if only some keys were checked."""
+    source = result.violation and result.violation.source
+    if source is None:
+        return result.reason
+    invalid = _count_keys([part for part in result.keys if part.verdict is Verdict.INVALID])
+    checked, total = _count_keys(result.keys), len(source.history.columns.keys)
+    return (
+        result.reason if checked == total else result.reason.replace(f" {_format_share(invalid, checked, total)}.", "")
+    )
+
+
+def _count_keys(results: Sequence[Result]) -> int:
+    """Return the number of distinct keys. A key with a corrupt reply may have two results."""
+    return len({result.key for result in results})
+
+
+def _format_share(count: int, checked: int, total: int) -> str:
+    """Return a phrase that puts a count of keys in relation to the keys that were checked, and to all keys."""
+    return f"{count} of {total} keys" if checked == total else f"{count} of {checked} checked keys, of {total} in all"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.anomalies.legacy_rule import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.history import NEMESIS, Event, History
+from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
@@ -102,8 +102,8 @@ def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failu
     from splitbrain.checkers.all_violations import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
-    # The reason may say how few keys the workload's check has looked at, which is no longer true.
-    reason = re.sub(r" \d+ of \d+ checked keys, of \d+ in all\.", "", result.with_violation(first).reason)
+    # A reason that counts only the keys up to the first violation is outdated, now that all have been checked.
+    reason = drop_partial_key_count(result.with_violation(first))
     return [_to_failure(first, reason), *map(_to_failure, others)], is_complete
 
 

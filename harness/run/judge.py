@@ -127,9 +127,8 @@ def judge(
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
     exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
-    if findings.interference is None and (
-        external_exits := [node_exit for node_exit in exits if not node_exit.is_crash]
-    ):
+    external_exits = [node_exit for node_exit in exits if not node_exit.is_crash]
+    if findings.interference is None and external_exits:
         findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
     liveness = {
         "recovery": _check_recovery(test, findings, events),

@@ -8,7 +8,7 @@ from splitbrain.raft_impl.codec import encode
 from splitbrain.raft_impl.core import CoreConfig
 from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.membership import entry_data
-from splitbrain.raft_impl.parts import parts_of
+from splitbrain.raft_impl.node import parts_of
 from splitbrain.raft_impl.storage.memory import MemoryFiles
 from splitbrain.raft_impl.storage.records import CorruptLogError, read_record
 from splitbrain.raft_impl.transfer import SnapshotTransfer

@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 from splitbrain.raft_impl.mutants import MUTANTS, UnknownMutantError, find
-from splitbrain.raft_impl.parts import Parts, parts_of
+from splitbrain.raft_impl.node import parts_of
+from splitbrain.raft_impl.parts import Parts
 
 
 @pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
