@@ -39,7 +39,7 @@ from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
-from splitbrain.harness.undo_log import FileLedger, LedgerRun, NoLedger
+from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 
 OPEN_S = 3.0
 """How long a fault stays in force after the first look for evidence."""
@@ -79,9 +79,9 @@ class Bench:
     """A cluster at work, and the faults that are done to it."""
 
     def __init__(self, environment: Environment, system: Raft, directory: Path) -> None:
-        remains = environment.remains()
+        remains = environment.cleanup_record()
         self.ledger = (
-            NoLedger() if remains is None else FileLedger(LedgerRun(environment.name, str(directory), remains))
+            NullUndoLog() if remains is None else FileUndoLog(RunEntry(environment.name, str(directory), remains))
         )
         self.clean = False
         self._environment = environment
@@ -264,7 +264,7 @@ def main() -> None:
             rows = [asdict(window) for window in measure(options, Path(directory))]
         options.rows.write_text(json.dumps(rows))
         return
-    here = [name for name in ("sim", "local", "docker") if ENVIRONMENTS[name].unavailable() is None]
+    here = [name for name in ("sim", "local", "docker") if ENVIRONMENTS[name].why_unavailable() is None]
     environments = options.env or here
     windows = [window for name in environments for window in measured_elsewhere(name, sys.argv[1:])]
     if options.json:

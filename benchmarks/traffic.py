@@ -171,7 +171,7 @@ def main() -> int:
     parser.add_argument("--datagrams", type=int, default=2000)
     parser.add_argument("--seconds", type=float, default=3.0)
     options = parser.parse_args()
-    if not namespace.inside():
+    if not namespace.is_inside():
         return namespace.reexecute([sys.executable, *sys.argv])
     result = {
         "machine": {"kernel": platform.release(), "python": platform.python_version()},

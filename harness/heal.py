@@ -1,10 +1,9 @@
-"""Clean up after killed harnesses, using only their ledgers.
+"""Clean up after killed harnesses, using their undo logs.
 
-Not responsible for what a ledger looks like (`harness.undo_log`), or for removing anything: each environment reclaims
-its own resources.
+`harness.undo_log` defines the file format, and each environment removes its own resources.
 
-A fault never outlives the resources of its run: packet filters are in containers, in a namespace, or in chains named
-after the run. So removing what a dead run made also undoes its faults.
+A fault never outlives the resources of its run: packet filters live in containers, in a namespace, or in chains named
+after the run. So removing the resources of a dead run also undoes its faults.
 """
 
 from __future__ import annotations
@@ -16,60 +15,61 @@ import msgspec
 
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.undo_log import Abandoned, LedgerRun, Unreadable, abandoned
+from splitbrain.harness.undo_log import AbandonedLog, RunEntry, UnreadableLog, lock_abandoned_logs
 
 Say = Callable[[str], None]
 
 
 def heal(say: Say) -> bool:
-    """Clean up after the runs in abandoned ledgers, and return whether nothing is left.
+    """Clean up after the runs in abandoned undo logs, and return whether nothing is left.
 
-    What cannot be removed now, because its machine does not answer, say, stays in its ledger for the next time.
+    If something cannot be removed now, for example because its machine is down, its undo log is kept for the next
+    attempt.
     """
-    with abandoned() as ledgers:
-        complete = [_heal(ledger, say) for ledger in ledgers]
+    with lock_abandoned_logs() as logs:
+        complete = [_heal_run(log, say) for log in logs]
     return all(complete)
 
 
 def heal_unrecorded(say: Say) -> bool:
-    """Remove what dead runs left behind without a ledger, and return whether nothing is left."""
+    """Remove resources of dead runs that have no undo log, and return whether nothing is left."""
     try:
         for environment in ENVIRONMENTS.values():
-            _wait_for(environment.reclaim_unrecorded(say))
+            _run_coroutine(environment.reclaim_unrecorded(say))
     except EnvironmentFailure as failure:
         say(f"not cleaned up: {failure}")
         return False
     return True
 
 
-def _heal(ledger: Abandoned | Unreadable, say: Say) -> bool:
-    """Report, line by line, what was undone and removed of one run; return whether that was everything."""
-    if isinstance(ledger, Unreadable):
-        say(f"{ledger.path}: not cleaned up: {ledger.reason}")
+def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
+    """Clean up after one run, report each step through `say`, and return whether the cleanup was complete."""
+    if isinstance(log, UnreadableLog):
+        say(f"{log.path}: not cleaned up: {log.reason}")
         return False
     lines: list[str] = []
     try:
-        _reclaim(ledger.run, lines.append)
-        ledger.remove()
+        _reclaim_resources(log.run, lines.append)
+        log.remove()
     except EnvironmentFailure as failure:
         complete = False
         lines.append(f"not cleaned up: {failure}")
     else:
         complete = True
-        undone = [f"undone: {entry.fault}, {entry.description}" for entry in ledger.open]
+        undone = [f"undone: {entry.fault}, {entry.description}" for entry in log.active_faults]
         lines = [*undone, *lines] or ["nothing was left"]
     for line in lines:
-        say(f"{ledger.run.environment} run {ledger.run.directory}, whose harness died: {line}")
+        say(f"{log.run.environment} run {log.run.directory}, whose harness died: {line}")
     return complete
 
 
-def _wait_for(cleaning: Coroutine[Any, Any, None]) -> None:
-    import asyncio  # not at the top: every run asks for abandoned ledgers, and hardly ever is there one
+def _run_coroutine(coroutine: Coroutine[Any, Any, None]) -> None:
+    import asyncio  # imported lazily: every run looks for abandoned undo logs, and rarely finds any
 
-    asyncio.run(cleaning)
+    asyncio.run(coroutine)
 
 
-def _reclaim(run: LedgerRun, say: Say) -> None:
+def _reclaim_resources(run: RunEntry, say: Say) -> None:
     """Let the run's environment remove what is left of it. Raises `EnvironmentFailure`."""
     environment = ENVIRONMENTS.get(run.environment)
     if environment is None:
@@ -77,7 +77,7 @@ def _reclaim(run: LedgerRun, say: Say) -> None:
             f"unknown environment {run.environment}: use the splitbrain version that started the run"
         )
     try:
-        _wait_for(environment.reclaim(run.machines, say))
+        _run_coroutine(environment.reclaim(run.machines, say))
     except msgspec.ValidationError as error:
-        version = "its ledger was written by another version of splitbrain: use that one"
+        version = "its undo log was written by another version of splitbrain: use that one"
         raise EnvironmentFailure(f"{version} ({error})") from error

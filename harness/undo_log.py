@@ -1,10 +1,12 @@
-"""The ledger: what a run must undo, written down before it is done.
+"""The undo log: a write-ahead record of everything that a run has to undo.
 
-    STATE/ledger/NAME.jsonl     the run, then a line for each fault that began, and for each that was undone
+    STATE/ledger/NAME.jsonl     the run, then a line for each fault that was injected, and for each that was undone
 
-A line is on the disk before its fault is in force. The writer holds a lock on the file for as long as it lives, however
-it dies. So whoever gets the lock may clean up, and nobody else. STATE is $SPLITBRAIN_STATE, else
-$XDG_STATE_HOME/splitbrain, else ~/.local/state/splitbrain. `harness.heal` does the cleaning up.
+A fault's line is synced to disk before the fault is injected. The writer holds a lock on the file, which the kernel
+releases however the writer exits, so only a process that gets the lock may clean up. STATE is $SPLITBRAIN_STATE, else
+$XDG_STATE_HOME/splitbrain, else ~/.local/state/splitbrain. `harness.heal` does the cleanup.
+
+Later releases read these files, so the directory name, the tags and the JSON keys must not change.
 """
 
 from __future__ import annotations
@@ -25,11 +27,13 @@ from splitbrain.harness.untrusted_files import BadRecord, Count, Word
 
 Text = Annotated[str, msgspec.Meta(max_length=10_000)]
 
-_NOT_PRIVATE = "other users can write to it, so it cannot be trusted: remove it"
+_DIRECTORY = "ledger"
+
+_WRITABLE_BY_OTHERS = "other users can write to it, so it cannot be trusted: remove it"
 
 
-class LedgerRun(msgspec.Struct, frozen=True, tag="run", tag_field="line"):
-    """The run that a ledger belongs to. `machines` is what its environment needs to find what it made, as JSON."""
+class RunEntry(msgspec.Struct, frozen=True, tag="run", tag_field="line"):
+    """The first line of an undo log. `machines` is the JSON that the environment needs to find the run's resources."""
 
     environment: Word
     directory: Text
@@ -37,7 +41,7 @@ class LedgerRun(msgspec.Struct, frozen=True, tag="run", tag_field="line"):
 
 
 class FaultEntry(msgspec.Struct, frozen=True, tag="entry", tag_field="line"):
-    """A fault that is, or may be, in force. `resolved` is its injection, which can be undone."""
+    """A fault that is, or may be, active. `resolved` describes the injection, so that it can be undone."""
 
     number: Count
     fault: Text
@@ -45,36 +49,36 @@ class FaultEntry(msgspec.Struct, frozen=True, tag="entry", tag_field="line"):
     resolved: Mapping[str, object]
 
 
-class Strike(msgspec.Struct, frozen=True, tag="strike", tag_field="line"):
-    """The fault of that number is gone."""
+class UndoneEntry(msgspec.Struct, frozen=True, tag="strike", tag_field="line"):
+    """Records that the fault with this number has been undone."""
 
     number: Count
 
 
-Line = LedgerRun | FaultEntry | Strike
+Line = RunEntry | FaultEntry | UndoneEntry
 _decoder = msgspec.json.Decoder(Line)
 
 
 def state_directory() -> Path:
     """Return the directory for state that outlives runs. Raises `UsageError` for a user without a home."""
-    if given := os.environ.get("SPLITBRAIN_STATE"):
-        return Path(given).absolute()
+    if configured := os.environ.get("SPLITBRAIN_STATE"):
+        return Path(configured).absolute()
     try:
         home = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     except RuntimeError as error:
-        raise UsageError(f"no ledger can be kept ({str(error).rstrip('.').lower()}): {_REMEDY}") from error
+        raise UsageError(f"no undo log can be written ({str(error).rstrip('.').lower()}): {_REMEDY}") from error
     return Path(home).absolute() / "splitbrain"
 
 
-def unavailable() -> str | None:
-    """Return why no ledger can be kept, in one line; None if one can. Tries it and leaves nothing behind."""
+def why_unavailable() -> str | None:
+    """Return in one line why no undo log can be written; None if one can. Tests it with a temporary file."""
     import tempfile  # not at the top: simulated runs need none
 
     try:
-        directory = state_directory() / "ledger"
+        directory = state_directory() / _DIRECTORY
     except UsageError as error:
         return str(error)
-    # No directory is made: removing it again would take it away from a run that starts at the same time.
+    # Do not create the directory: removing it afterwards could break a run that starts at the same time.
     nearest = next(filter(os.path.lexists, [directory, *directory.parents]))
     try:
         with tempfile.TemporaryFile(dir=nearest) as file:
@@ -82,47 +86,47 @@ def unavailable() -> str | None:
             file.flush()
             os.fsync(file.fileno())
     except OSError as error:
-        return _reason(directory, error)
+        return _describe_write_failure(directory, error)
     return None
 
 
-def _reason(directory: Path, error: OSError) -> str:
-    return f"no ledger can be kept in {directory} ({error.strerror}): {_REMEDY}"
+def _describe_write_failure(directory: Path, error: OSError) -> str:
+    return f"no undo log can be written in {directory} ({error.strerror}): {_REMEDY}"
 
 
-_REMEDY = "set SPLITBRAIN_STATE to a directory that can be written"
+_REMEDY = "set SPLITBRAIN_STATE to a writable directory"
 
 
-class FileLedger:
-    """The ledger of one run. Raises `UsageError` if none can be kept: without one no fault may be applied."""
+class FileUndoLog:
+    """The undo log of one run. Raises `UsageError` if it cannot be created: no fault may be injected without it."""
 
-    def __init__(self, run: LedgerRun) -> None:
-        directory = state_directory() / "ledger"
+    def __init__(self, run: RunEntry) -> None:
+        directory = state_directory() / _DIRECTORY
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._descriptor, self.path = _locked_file(directory, f"{run.environment}-")
+            self._descriptor, self.path = _create_locked_file(directory, f"{run.environment}-")
             self._write(run)
             _sync_directory(directory)
         except OSError as error:
-            raise UsageError(_reason(directory, error)) from error
-        self._next = 1
+            raise UsageError(_describe_write_failure(directory, error)) from error
+        self._next_number = 1
 
-    def enter(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
-        """See `nemesis.controller.Ledger`. Raises `EnvironmentFailure` if the file cannot be written."""
-        number, self._next = self._next, self._next + 1
+    def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
+        """Durably record a fault and return its number. Raises `EnvironmentFailure` if the file cannot be written."""
+        number, self._next_number = self._next_number, self._next_number + 1
         try:
             self._write(FaultEntry(number, fault, description, resolved))
         except OSError as error:
-            raise EnvironmentFailure(f"the ledger {self.path} cannot be written: {error.strerror}") from error
+            raise EnvironmentFailure(f"the undo log {self.path} cannot be written: {error.strerror}") from error
         return number
 
-    def strike(self, number: int) -> None:
-        """See `nemesis.controller.Ledger`. If that fails, the fault is undone twice, which is harmless."""
+    def mark_undone(self, number: int) -> None:
+        """Record that the fault has been undone. If the write fails, the fault is undone twice, which is harmless."""
         with suppress(OSError):
-            self._write(Strike(number))
+            self._write(UndoneEntry(number))
 
     def close(self, clean: bool) -> None:
-        """Close the ledger, and remove it if nothing is left to clean up. Nothing can be written afterwards."""
+        """Close the undo log, and remove it if the run has cleaned up. Nothing can be written afterwards."""
         descriptor, self._descriptor = self._descriptor, -1
         with suppress(OSError):  # `heal` will find it, with nothing to do
             if clean:
@@ -144,8 +148,8 @@ class FileLedger:
             raise
 
 
-def _locked_file(directory: Path, prefix: str) -> tuple[int, Path]:
-    """Return a new file that is locked, so that nobody else cleans up for it."""
+def _create_locked_file(directory: Path, prefix: str) -> tuple[int, Path]:
+    """Create and lock a file, so that no other process treats it as abandoned. Return its descriptor and path."""
     import tempfile
 
     while True:
@@ -154,7 +158,7 @@ def _locked_file(directory: Path, prefix: str) -> tuple[int, Path]:
             _lock(descriptor)
             if os.fstat(descriptor).st_nlink:
                 return descriptor, Path(path)
-        os.close(descriptor)  # before it was locked, `heal` took it for abandoned and removed it
+        os.close(descriptor)  # `heal` treated the file as abandoned and removed it before it was locked
 
 
 def _lock(descriptor: int) -> None:
@@ -173,30 +177,30 @@ def _sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-class NoLedger:
-    """The ledger of an environment that vanishes with this process."""
+class NullUndoLog:
+    """An undo log that stores nothing, for environments that vanish with this process."""
 
     def __init__(self) -> None:
         self._next = 0
 
-    def enter(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
-        """See `nemesis.controller.Ledger`."""
+    def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
+        """Return a new entry number."""
         self._next += 1
         return self._next
 
-    def strike(self, number: int) -> None:
-        """See `nemesis.controller.Ledger`."""
+    def mark_undone(self, number: int) -> None:
+        """Do nothing."""
 
     def close(self, clean: bool) -> None:
         """Do nothing."""
 
 
-class Abandoned(msgspec.Struct, frozen=True):
-    """The ledger of a dead run: what it had made, and the faults that were in force."""
+class AbandonedLog(msgspec.Struct, frozen=True):
+    """The undo log of a dead run: its resources, and the faults that were still active."""
 
     path: Path
-    run: LedgerRun
-    open: tuple[FaultEntry, ...]
+    run: RunEntry
+    active_faults: tuple[FaultEntry, ...]
 
     def remove(self) -> None:
         """Remove the file, when everything in it has been cleaned up. Raises `EnvironmentFailure`."""
@@ -206,74 +210,80 @@ class Abandoned(msgspec.Struct, frozen=True):
             raise EnvironmentFailure(f"{self.path} cannot be removed: {error.strerror}") from error
 
 
-class Unreadable(msgspec.Struct, frozen=True):
-    """A ledger, or a directory of ledgers, that cannot be read. Its runs may be alive or dead."""
+class UnreadableLog(msgspec.Struct, frozen=True):
+    """An undo log, or the directory of undo logs, that cannot be read. Its runs may be alive or dead."""
 
     path: Path
     reason: str
 
     @classmethod
-    def because(cls, path: Path, error: OSError) -> Unreadable:
-        """Return one for a file that cannot be opened, most often because it belongs to another user."""
+    def from_error(cls, path: Path, error: OSError) -> UnreadableLog:
+        """Describe a file that cannot be opened, most often because it belongs to another user."""
         return cls(path, f"cannot be read ({error.strerror}); its owner can run `splitbrain heal`")
 
 
 @contextmanager
-def abandoned() -> Iterator[list[Abandoned | Unreadable]]:
-    """Return the ledgers of dead runs, locked until the context ends, and those that cannot be read."""
+def lock_abandoned_logs() -> Iterator[list[AbandonedLog | UnreadableLog]]:
+    """Yield the undo logs of dead runs, locked until the context ends, together with the unreadable logs."""
     descriptors: list[int] = []
-    found: list[Abandoned | Unreadable] = []
+    logs: list[AbandonedLog | UnreadableLog] = []
     try:
-        paths, found = _ledgers()
+        paths, logs = _list_logs()
         for path in paths:
             try:
                 descriptors.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK))
                 _lock(descriptors[-1])
-                reason = _foreign(descriptors[-1])
-                found += [Unreadable(path, reason)] if reason is not None else _read(path)
+                reason = _why_untrusted(descriptors[-1])
+                logs += [UnreadableLog(path, reason)] if reason is not None else _read_log(path)
             except BadRecord as error:
-                found.append(Unreadable(path, error.reason))
+                logs.append(UnreadableLog(path, error.reason))
             except (FileNotFoundError, BlockingIOError):  # its run has just ended, or is alive
                 continue
             except OSError as error:
-                found.append(Unreadable.because(path, error))
-        yield found
+                logs.append(UnreadableLog.from_error(path, error))
+        yield logs
     finally:
         for descriptor in descriptors:
             os.close(descriptor)
 
 
-def left_in(directory: Path) -> list[str]:
+def find_uncleaned_runs(directory: Path) -> list[str]:
     """Return the dead runs in that directory that have not been cleaned up."""
-    with abandoned() as ledgers:
-        runs = [ledger.run.directory for ledger in ledgers if isinstance(ledger, Abandoned)]
+    with lock_abandoned_logs() as logs:
+        runs = [log.run.directory for log in logs if isinstance(log, AbandonedLog)]
     return [run for run in runs if Path(run).is_relative_to(directory)]
 
 
-def _ledgers() -> tuple[list[Path], list[Abandoned | Unreadable]]:
-    """Return the files, and the directory itself if it cannot be read. A user without a home has none."""
+def _list_logs() -> tuple[list[Path], list[AbandonedLog | UnreadableLog]]:
+    """Return the paths of all undo logs, and an `UnreadableLog` if their directory cannot be read.
+
+    A user without a home directory has no logs.
+    """
     try:
-        directory = state_directory() / "ledger"
+        directory = state_directory() / _DIRECTORY
     except UsageError:
         return [], []
     try:
         return sorted(directory.glob("*.jsonl")) if directory.is_dir() else [], []
     except OSError as error:
-        return [], [Unreadable.because(directory, error)]
+        return [], [UnreadableLog.from_error(directory, error)]
 
 
-def _foreign(descriptor: int) -> str | None:
+def _why_untrusted(descriptor: int) -> str | None:
     """Return why the file cannot be trusted to be from a run of this user; None if it can."""
     status = os.fstat(descriptor)
     if not stat.S_ISREG(status.st_mode):
         return "not a regular file"
     if status.st_uid != os.geteuid():
         return "belongs to another user, who can run `splitbrain heal`"
-    return _NOT_PRIVATE if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) else None
+    return _WRITABLE_BY_OTHERS if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) else None
 
 
-def _read(path: Path) -> list[Abandoned | Unreadable]:
-    """Return the ledger; nothing if its first line is incomplete, since nothing was done then. Raises `BadRecord`."""
+def _read_log(path: Path) -> list[AbandonedLog | UnreadableLog]:
+    """Parse an undo log into a list of at most one item. Raises `BadRecord`.
+
+    If the first line is incomplete, the run had not done anything yet: the file is removed and the list is empty.
+    """
     content = untrusted_files.read(path)
     if b"\n" not in content:
         path.unlink(missing_ok=True)
@@ -282,10 +292,10 @@ def _read(path: Path) -> list[Abandoned | Unreadable]:
     for text in content.splitlines():
         try:
             lines.append(untrusted_files.decode_with(path, text, _decoder))
-        except BadRecord:  # the last line of a killed writer: what it announces was not done yet
+        except BadRecord:  # the torn last line of a killed writer, whose action had not begun
             break
-    if not lines or not isinstance(lines[0], LedgerRun):
-        return [Unreadable(path, "written by another version of splitbrain: use that one")]
-    struck = {line.number for line in lines if isinstance(line, Strike)}
-    entries = tuple(line for line in lines if isinstance(line, FaultEntry) and line.number not in struck)
-    return [Abandoned(path, lines[0], entries)]
+    if not lines or not isinstance(lines[0], RunEntry):
+        return [UnreadableLog(path, "written by another version of splitbrain: use that one")]
+    undone = {line.number for line in lines if isinstance(line, UndoneEntry)}
+    entries = tuple(line for line in lines if isinstance(line, FaultEntry) and line.number not in undone)
+    return [AbandonedLog(path, lines[0], entries)]

@@ -1,4 +1,4 @@
-"""Read files that anybody may have written: records of runs, campaigns, artefacts, ledgers and catalogues.
+"""Read files that anybody may have written: records of runs, campaigns, artefacts, undo logs and catalogues.
 
 A store is copied, downloaded from CI, or unpacked from a bug report, so a record is trusted no more than a request from
 the network. It must be a regular file of bounded size and nesting, it is decoded into a declared type with bounded

@@ -22,12 +22,12 @@ from hypothesis import HealthCheck, settings
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.node_image import node_image
+from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.local import LocalEnvironment
 from support.namespace_session import Namespaced
 from support.waiting import only_builder
 
-_unavailable = {"docker": cache(DockerEnvironment.unavailable), "local": cache(LocalEnvironment.unavailable)}
+_unavailable = {"docker": cache(DockerEnvironment.why_unavailable), "local": cache(LocalEnvironment.why_unavailable)}
 _namespaced = pytest.StashKey[Namespaced]()
 _has_own_hostname = pytest.StashKey[bool]()
 _CLONE_NEWUTS = 0x04000000  # from <linux/sched.h>; Python 3.12 has os.unshare
@@ -103,7 +103,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def _build_image() -> None:
     """Build the image of nodes unless it exists."""
     with only_builder():
-        asyncio.run(node_image(DockerEngine(), print, None))
+        asyncio.run(ensure_node_image(DockerEngine(), print, None))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -120,7 +120,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 
 def _belongs_inside(item: pytest.Item) -> bool:
-    return item.get_closest_marker("local") is not None and not namespace.inside()
+    return item.get_closest_marker("local") is not None and not namespace.is_inside()
 
 
 def _run_inside(item: pytest.Item) -> list[pytest.TestReport]:

@@ -47,12 +47,12 @@ import pytest
 from splitbrain.harness.environments import namespace
 
 def test_before():
-    assert not namespace.inside()
+    assert not namespace.is_inside()
 
 @pytest.mark.local
 @pytest.mark.parametrize("what", ["fail", "skip", "die", "pass"])
 def test_inside(what):
-    assert namespace.inside()
+    assert namespace.is_inside()
     if what == "skip":
         pytest.skip("for a good reason")
     if what == "die":
@@ -60,11 +60,13 @@ def test_inside(what):
     assert what == "pass"
 
 def test_after():
-    assert not namespace.inside()
+    assert not namespace.is_inside()
 """
 
 
-@pytest.mark.skipif(namespace.unavailable() is not None or namespace.inside(), reason="no namespace can be had here")
+@pytest.mark.skipif(
+    namespace.why_unavailable() is not None or namespace.is_inside(), reason="no namespace can be had here"
+)
 def test_results_from_inside_the_namespace_are_reported_outside(tmp_path: Path) -> None:
     for name in ("conftest.py", "namespaced.py", "waiting.py"):
         shutil.copy(ROOT / "tests" / name, tmp_path)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from splitbrain.harness.environments.docker.base_image import base_image
+from splitbrain.harness.environments.docker.base_image import ensure_base_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from support import ROOT
 from support.leftovers import on_engine
@@ -29,7 +29,7 @@ ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres
 @pytest.mark.slow
 def test_servers_that_tests_need_never_start_by_themselves() -> None:
     """Even if the machine's policy lets packages start their services, or if it is told to start that of ssh."""
-    image = asyncio.run(base_image(DockerEngine(), print, None))
+    image = asyncio.run(ensure_base_image(DockerEngine(), print, None))
 
     def install(client: DockerClient) -> tuple[int, str]:
         container = client.containers.run(image, ["sleep", "600"], detach=True, init=True)

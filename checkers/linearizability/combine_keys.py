@@ -44,7 +44,7 @@ def combine_results(results: Sequence[Result], keys: int, history: History, firs
 
 def drop_partial_key_count(result: Result) -> str:
     """Return the reason of an invalid result without its count of invalid keys, if only some keys were checked."""
-    source = result.violation and result.violation.source
+    source = result.violation.source if result.violation else None
     if source is None:
         return result.reason
     invalid = _count_keys([part for part in result.keys if part.verdict is Verdict.INVALID])

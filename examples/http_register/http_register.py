@@ -19,7 +19,7 @@ class HttpRegister(System):
         return [node.python, "server.py", str(node.port), *replicas]
 
     def client(self, node, nodes):
-        primary, own = (f"http://{one.address}:{one.port}" for one in (nodes[0], node))
+        primary, own = (f"http://{peer.address}:{peer.port}" for peer in (nodes[0], node))
         return HttpClient(primary, own if self.tuning["reads"] == "local" else primary)
 
 

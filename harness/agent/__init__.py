@@ -1,9 +1,9 @@
-"""The agent: runs beside each node, on the node's own machine, and does what can only be done there.
+"""The agent: a helper process that runs on each node's machine and injects faults there.
 
-It starts and kills the node's process, filters and delays its packets, and observes both. It speaks lines of JSON over
-stdin and stdout, and imports nothing but the standard library and this package, which is copied as it is into
-containers and to machines reached by SSH.
+The agent starts and kills the node's process, filters and delays its packets, and observes both. It exchanges JSON
+lines over stdin and stdout. It imports only the standard library and this package, which is copied unchanged into
+containers and to SSH hosts.
 
-What the agent starts outlives it: the pid of each process is in a file in the node's directory, so an agent that was
-cut off can be replaced by a new one.
+Processes that the agent starts outlive it. Their pids are stored in files in the node's directory, so a new agent can
+take over from a disconnected one.
 """

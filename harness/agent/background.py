@@ -1,10 +1,10 @@
-"""Faults that need a process of their own, which outlives the agent that started it.
+"""Faults that run in a separate process, which outlives the agent that started it.
 
-    python3 -m splitbrain.harness.agent.background slow DIRECTORY SHARE UNIT          stop the node by turns
-                                                   memory MEGABYTES FILE              take memory and keep using it
+    python3 -m splitbrain.harness.agent.background slow DIRECTORY SHARE UNIT          stop the node periodically
+                                                   memory MEGABYTES FILE              allocate resident memory
                                                    packets NUMBER TRAFFIC SEED FILE   run a packet queue
 
-FILE receives the memory that the process needs for itself, or the counts of the queue.
+The process writes its baseline memory use, or the counters of the queue, to FILE.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from .nfqueue import PacketQueue
 from .process import Process
-from .systemd_service import node_in
+from .systemd_service import open_node_process
 from .traffic_shaping import Traffic
 
 PERIOD_S = 0.1
@@ -28,8 +28,8 @@ _TOUCH_PERIOD_S = 1.0
 _COUNT_PERIOD_S = 0.02
 
 
-def slow(process: Process, share: float) -> None:
-    """Stop and continue the process until SIGTERM, and leave it running."""
+def run_slowdown(process: Process, share: float) -> None:
+    """Stop the process for the fraction `share` of each period. On SIGTERM, leave it running and exit."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     try:
         while True:
@@ -41,37 +41,38 @@ def slow(process: Process, share: float) -> None:
         process.signal(signal.SIGCONT)
 
 
-def memory(megabytes: int, own: Path) -> None:
-    """Take that much memory, as far as the machine can spare it, and touch it regularly so that it stays resident."""
+def hold_memory(megabytes: int, baseline_file: Path) -> None:
+    """Allocate up to `megabytes` while the machine has spare memory, and touch it regularly to keep it resident."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    # If memory runs out all the same, the kernel is to end this process, and not somebody's database.
+    # If memory runs out anyway, the OOM killer should choose this process rather than a database.
     Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
-    _replace(own, {"kilobytes": resident_kilobytes("self")})
-    held: list[bytearray] = []
+    _write_counts(baseline_file, {"kilobytes": resident_kilobytes("self")})
+    blocks: list[bytearray] = []
     while True:
-        # Little by little, since the nodes that share a machine take theirs at the same time.
-        while len(held) < megabytes and can_spare(Path("/proc/meminfo").read_text(encoding="ascii")):
-            held.append(bytearray(b"\1") * (1 << 20))
-        for megabyte in held:
-            megabyte[::_PAGE_BYTES] = megabyte[::_PAGE_BYTES]
+        # Allocate in small steps, because other nodes on this machine may be allocating at the same time.
+        while len(blocks) < megabytes and has_spare_memory(Path("/proc/meminfo").read_text(encoding="ascii")):
+            blocks.append(bytearray(b"\1") * (1 << 20))
+        for block in blocks:
+            block[::_PAGE_BYTES] = block[::_PAGE_BYTES]
         time.sleep(_TOUCH_PERIOD_S)
 
 
-def can_spare(meminfo: str) -> bool:
+def has_spare_memory(meminfo: str) -> bool:
     """Return whether a machine with this text in /proc/meminfo has more memory available than its reserve."""
     kilobytes = {name: int(number) for name, number, *_ in map(str.split, meminfo.splitlines())}
     return kilobytes["MemAvailable:"] > _RESERVED_SHARE * kilobytes["MemTotal:"]
 
 
-def packets(number: int, traffic: Traffic, seed: int, counts: Path) -> None:
-    """Run the packet queue with that number, and keep its counts in the file."""
-    # Not an event set by the handler: the signal may arrive while this thread holds the event's lock, and deadlock.
+def run_packet_queue(number: int, traffic: Traffic, seed: int, counts_file: Path) -> None:
+    """Run packet queue `number` until SIGTERM, and periodically write its counters to the file."""
+    # The handler must not set an Event: it would deadlock if the signal arrived while this thread held the event's
+    # lock.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     queue = PacketQueue(number, traffic, seed)
     try:
         while queue.running:
             time.sleep(_COUNT_PERIOD_S)
-            _replace(counts, asdict(queue.counters()))
+            _write_counts(counts_file, asdict(queue.counters()))
     finally:
         queue.close()
 
@@ -84,23 +85,23 @@ def resident_kilobytes(pid: int | str) -> int:
     return 0
 
 
-def _replace(path: Path, counts: dict[str, int]) -> None:
+def _write_counts(path: Path, counts: dict[str, int]) -> None:
     """Replace the file atomically."""
-    new = path.with_suffix(".new")
-    new.write_text(json.dumps(counts), encoding="ascii")
-    new.replace(path)
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(counts), encoding="ascii")
+    temporary.replace(path)
 
 
 def main(kind: str, *arguments: str) -> None:
-    """Keep up one kind of fault until SIGTERM."""
+    """Run one kind of fault until SIGTERM."""
     if kind == "slow":
         directory, share, unit = arguments
-        slow(node_in(Path(directory), unit), float(share))
+        run_slowdown(open_node_process(Path(directory), unit), float(share))
     elif kind == "memory":
-        memory(int(arguments[0]), Path(arguments[1]))
+        hold_memory(int(arguments[0]), Path(arguments[1]))
     else:
         number, traffic, seed, counts = arguments
-        packets(int(number), Traffic(**json.loads(traffic)), int(seed), Path(counts))
+        run_packet_queue(int(number), Traffic(**json.loads(traffic)), int(seed), Path(counts))
 
 
 if __name__ == "__main__":

@@ -10,24 +10,24 @@ ROOT = Path("/sys/fs/cgroup")
 _PERIOD_MS = 100
 
 
-def cpu_quota(root: Path = ROOT) -> CpuQuota | None:
+def read_cpu_quota(root: Path = ROOT) -> CpuQuota | None:
     """Return the quota of the control group mounted at `root`; None if the kernel does not support quotas."""
     try:
         if (root / "cpu.max").exists():
-            quota, period = _read(root / "cpu.max").replace("max", "-1").split()
-            throttled_ms = _statistics(root)["throttled_usec"] // 1000
+            quota, period = _read_text(root / "cpu.max").replace("max", "-1").split()
+            throttled_ms = _read_cpu_stat(root)["throttled_usec"] // 1000
         else:
-            quota, period = (_read(root / "cpu" / f"cpu.cfs_{name}_us") for name in ("quota", "period"))
-            throttled_ms = _statistics(root / "cpu")["throttled_time"] // 1_000_000
+            quota, period = (_read_text(root / "cpu" / f"cpu.cfs_{name}_us") for name in ("quota", "period"))
+            throttled_ms = _read_cpu_stat(root / "cpu")["throttled_time"] // 1_000_000
     except (OSError, ValueError, KeyError):
         return None
     return CpuQuota(max(0, int(quota)) / int(period) * _PERIOD_MS, throttled_ms)
 
 
-def _statistics(group: Path) -> dict[str, int]:
-    words = _read(group / "cpu.stat").split()
+def _read_cpu_stat(group: Path) -> dict[str, int]:
+    words = _read_text(group / "cpu.stat").split()
     return dict(zip(words[::2], map(int, words[1::2]), strict=True))
 
 
-def _read(path: Path) -> str:
+def _read_text(path: Path) -> str:
     return path.read_text(encoding="ascii").strip()

@@ -1,4 +1,4 @@
-"""Filling a disk, and freeing it again. Only ever a disk of the node's own, never that of a machine."""
+"""Fill a disk and free it again. This only ever touches a disk that is dedicated to the node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import errno
 import os
 from pathlib import Path
 
-_NAME = "ballast"
+_BALLAST_FILE = "ballast"
 _CHUNK = bytes(1 << 20)
 
 
@@ -22,7 +22,7 @@ def fill(directory: Path) -> None:
     """Fill the disk mounted at the directory with one large file. Raises OSError, also if no disk is mounted there."""
     if free_bytes(directory) is None:
         raise OSError(errno.EINVAL, f"{directory} is not a disk of its own")
-    descriptor = os.open(directory / _NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    descriptor = os.open(directory / _BALLAST_FILE, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     try:
         while True:
             os.write(descriptor, _CHUNK)
@@ -35,4 +35,4 @@ def fill(directory: Path) -> None:
 
 def free(directory: Path) -> None:
     """Remove the file that fills the disk."""
-    (directory / _NAME).unlink(missing_ok=True)
+    (directory / _BALLAST_FILE).unlink(missing_ok=True)

@@ -1,12 +1,12 @@
-"""Packet filters of a node: one iptables chain of our own for each kind of fault.
+"""The packet filters of a node: one dedicated iptables chain for each kind of fault.
 
-A chain is named PREFIX-KIND, where the prefix is unique to the run and the node. Nothing else is ever touched, so other
-rules of the machine stay as they are. With `--noflush`, naming a chain in the input of iptables-restore empties it, and
-the whole input is one transaction: no packet meets half of a fault.
+A chain is named PREFIX-KIND, where the prefix is unique to the run and the node. The machine's other rules are never
+touched. With `--noflush`, naming a chain in the input of iptables-restore empties it, and the whole input is one
+transaction, so no packet sees a partially installed fault.
 
-A chain may have a twin for IPv6, which is installed after it and removed before it, and so never exists alone.
+A chain may have an IPv6 counterpart, which is installed after it and removed before it, and so never exists alone.
 
-Not responsible for which packets are filtered (`rules`).
+`iptables_rules` decides which packets are filtered.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from .iptables_rules import discovery_rules, probes
+from .iptables_rules import discovery_rules, probe_match
 
 _IPV4, _IPV6 = "iptables", "ip6tables"
-_CATCHING = {"DROP", "NFQUEUE"}
-_COPYING = {"TEE"}
-_LONGEST_WAIT_S = 1.0
+_CATCHING_TARGETS = {"DROP", "NFQUEUE"}
+_COPYING_TARGETS = {"TEE"}
+_MAX_WAIT_S = 1.0
 _DEADLINE_S = 10.0
 
 
@@ -32,9 +32,9 @@ class FilterError(Exception):
 
 @dataclass(slots=True)
 class FilterCounts:
-    """For each chain in force, by kind: the packets that its rules dropped or queued, and those that they copied.
+    """Packet counters of the active chains, by kind: `caught` packets were dropped or queued, `copied` ones duplicated.
 
-    Probes are counted apart. `senders` are the addresses from which `counting_rules` have seen a packet.
+    Probes are counted separately. `senders` are the addresses from which `counting_rules` have seen a packet.
     """
 
     caught: dict[str, int] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class Filters:
     def __init__(self, prefix: str, control_port: int = 0, probe_port: int = 0) -> None:
         self._prefix = prefix
         self._control_port = control_port
-        self._probes = f" {probes(probe_port)} "
+        self._probe_match = f" {probe_match(probe_port)} "
 
     def chain(self, kind: str) -> str:
         """Return the name of the chain of that kind."""
@@ -57,42 +57,43 @@ class Filters:
 
     @cached_property
     def has_ipv6(self) -> bool:
-        return self.accepts(discovery_rules(self.chain("try")), _IPV6)
+        return self.supports_rules(discovery_rules(self.chain("try")), _IPV6)
 
     def install(self, kind: str, rules: Sequence[str], at_ns: int | None = None, ipv6: Sequence[str] = ()) -> None:
-        """Replace the rules of the chain (lines such as `-A CHAIN ... -j DROP`), and let INPUT begin with it.
+        """Replace the rules of the chain (lines such as `-A CHAIN ... -j DROP`), and jump to it at the start of INPUT.
 
-        `at_ns`: when, in nanoseconds since 1970, so that several nodes do it at the same moment. If that has passed, or
-        is more than a second ahead because clocks differ, it means now. The rules for `ipv6` follow at once.
+        `at_ns` is the Unix time at which to commit, so that several nodes can commit simultaneously. If it has passed,
+        or is more than a second ahead because clocks differ, commit immediately. The `ipv6` rules are installed right
+        afterwards.
         """
         chain = self.chain(kind)
         self._install(_IPV4, chain, rules, at_ns)
         if ipv6:
             self._install(_IPV6, chain, [*discovery_rules(chain), *ipv6])
         elif self.has_ipv6:
-            _remove(_IPV6, chain)
+            _remove_chain(_IPV6, chain)
 
     def _install(self, program: str, chain: str, rules: Sequence[str], at_ns: int | None = None) -> None:
-        jump = [] if _exists(program, chain) else [f"-I INPUT 1 -j {chain}"]
+        jump = [] if _has_chain(program, chain) else [f"-I INPUT 1 -j {chain}"]
         control = [f"-A {chain} -p tcp --{end}port {self._control_port} -j RETURN" for end in ("d", "s")]
-        first = control if self._control_port else []
-        _restore(program, [f":{chain} - [0:0]", *first, *rules, *jump], at_ns)
+        exemptions = control if self._control_port else []
+        _commit_rules(program, [f":{chain} - [0:0]", *exemptions, *rules, *jump], at_ns)
 
     def remove(self, kind: str) -> bool:
         """Remove the chain, and return whether it existed."""
         if self.has_ipv6:
-            _remove(_IPV6, self.chain(kind))
-        return _remove(_IPV4, self.chain(kind))
+            _remove_chain(_IPV6, self.chain(kind))
+        return _remove_chain(_IPV4, self.chain(kind))
 
     def caught(self) -> dict[str, int]:
-        """Return the number of packets that each chain in force has dropped or queued, by kind."""
+        """Return the number of packets that each active chain has dropped or queued, by kind."""
         return self.counts().caught
 
     def counts(self) -> FilterCounts:
-        """Return the kernel's packet counts for the chains in force."""
-        counts, saved = FilterCounts(), _saved(_IPV4)
+        """Return the kernel's packet counters for the active chains."""
+        counts, saved = FilterCounts(), _dump_rules(_IPV4)
         if f"\n:{self._prefix}-" in saved and self.has_ipv6:
-            saved += _saved(_IPV6)
+            saved += _dump_rules(_IPV6)
         for line in saved.splitlines():
             if line.startswith(f":{self._prefix}-"):
                 kind = line[len(self._prefix) + 2 :].split()[0]
@@ -101,46 +102,49 @@ class Filters:
             elif f" -A {self._prefix}-" in line:  # [packets:bytes] -A CHAIN ...
                 counter, _, chain, *words = line.split()
                 kind, packets = chain[len(self._prefix) + 1 :], int(counter[1:].split(":")[0])
-                if self._probes in line:
-                    counts.probes += packets if _CATCHING & set(words) else 0
+                if self._probe_match in line:
+                    counts.probes += packets if _CATCHING_TARGETS & set(words) else 0
                     continue
-                counts.caught[kind] += packets if _CATCHING & set(words) else 0
-                counts.copied[kind] += packets if _COPYING & set(words) else 0
+                counts.caught[kind] += packets if _CATCHING_TARGETS & set(words) else 0
+                counts.copied[kind] += packets if _COPYING_TARGETS & set(words) else 0
                 if packets and words[:-1] == ["-s"]:
                     counts.senders.append(words[-1].partition("/")[0])
         return counts
 
-    def accepts(self, rules: Sequence[str], program: str = _IPV4) -> bool:
-        """Return whether the kernel supports these rules of the chain "try", through which no packet ever passes."""
+    def supports_rules(self, rules: Sequence[str], program: str = _IPV4) -> bool:
+        """Return whether the kernel accepts these rules for the scratch chain "try", through which no packet passes."""
         chain = self.chain("try")
         try:
-            _restore(program, [f":{chain} - [0:0]", *rules])
+            _commit_rules(program, [f":{chain} - [0:0]", *rules])
         except FilterError:
             return False
-        _restore(program, [f"-F {chain}", f"-X {chain}"])
+        _commit_rules(program, [f"-F {chain}", f"-X {chain}"])
         return True
 
 
-def _saved(program: str) -> str:
-    return _run([f"{program}-save", "-c", "-t", "filter"])
+def _dump_rules(program: str) -> str:
+    return _run_command([f"{program}-save", "-c", "-t", "filter"])
 
 
-def _exists(program: str, chain: str) -> bool:
-    return f"\n:{chain} " in _saved(program)
+def _has_chain(program: str, chain: str) -> bool:
+    return f"\n:{chain} " in _dump_rules(program)
 
 
-def _remove(program: str, chain: str) -> bool:
-    if existed := _exists(program, chain):
-        _restore(program, [f"-D INPUT -j {chain}", f"-F {chain}", f"-X {chain}"])
+def _remove_chain(program: str, chain: str) -> bool:
+    if existed := _has_chain(program, chain):
+        _commit_rules(program, [f"-D INPUT -j {chain}", f"-F {chain}", f"-X {chain}"])
     return existed
 
 
-def _restore(program: str, lines: Sequence[str], at_ns: int | None = None) -> None:
+def _commit_rules(program: str, lines: Sequence[str], at_ns: int | None = None) -> None:
     """Commit the lines with iptables-restore, which is started early so that it only has to read them at `at_ns`."""
-    _run([f"{program}-restore", "--wait", "5", "--noflush"], "\n".join(["*filter", *lines, "COMMIT", ""]), at_ns)
+    _run_command(
+        [f"{program}-restore", "--wait", "5", "--noflush"], "\n".join(["*filter", *lines, "COMMIT", ""]), at_ns
+    )
 
 
-def _run(command: list[str], script: str = "", at_ns: int | None = None) -> str:
+def _run_command(command: list[str], script: str = "", at_ns: int | None = None) -> str:
+    """Run the command, feed it `script` at the Unix time `at_ns`, and return its output. Raises `FilterError`."""
     pipe = subprocess.PIPE
     try:
         process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
@@ -150,16 +154,16 @@ def _run(command: list[str], script: str = "", at_ns: int | None = None) -> str:
         try:
             if at_ns is not None:
                 wait_s = (at_ns - time.time_ns()) / 1e9
-                time.sleep(wait_s if 0 < wait_s < _LONGEST_WAIT_S else 0)
+                time.sleep(wait_s if 0 < wait_s < _MAX_WAIT_S else 0)
             output, errors = process.communicate(script, timeout=_DEADLINE_S)
         except subprocess.TimeoutExpired as error:
             process.kill()
             raise FilterError(f"{command[0]} did not finish within {_DEADLINE_S:.0f} s") from error
     if process.returncode != 0:
-        raise FilterError(f"{command[0]}: {_on_one_line(errors)}")
+        raise FilterError(f"{command[0]}: {_format_error(errors)}")
     return output
 
 
-def _on_one_line(errors: str) -> str:
+def _format_error(errors: str) -> str:
     """Return the error message of a program, without its hint where to find help."""
     return " ".join(line.strip() for line in errors.splitlines() if not line.startswith("Try ")) or "no error message"

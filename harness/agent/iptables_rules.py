@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 _QUEUES_IN_MARK = 8
 _FIRST_BIT = 16
-_DISCOVERY = (*range(130, 138), 143)
+_DISCOVERY_TYPES = (*range(130, 138), 143)
 """The types of ICMPv6 by which kernels find neighbours, routers and multicast listeners."""
 
 
@@ -35,35 +35,35 @@ class QueueMarks(NamedTuple):
     twice: int
 
 
-def marks(number: int) -> QueueMarks:
+def queue_marks(number: int) -> QueueMarks:
     """Return the bits of queue `number`. Queues that share packets must have different numbers modulo 8."""
     released = 1 << (_FIRST_BIT + 2 * (number % _QUEUES_IN_MARK))
     return QueueMarks(released, released << 1)
 
 
 def drop_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:
-    """Return the rules that drop all packets from `sources`, probes by a rule of their own, since they prove little."""
-    from_them = f"-A {chain} -s {','.join(sources)}"
-    return [f"{from_them} {probes(probe_port)} -j DROP", f"{from_them} -j DROP"] if sources else []
+    """Return rules that drop all packets from `sources`. Probes are weak evidence, so a separate rule counts them."""
+    source_match = f"-A {chain} -s {','.join(sources)}"
+    return [f"{source_match} {probe_match(probe_port)} -j DROP", f"{source_match} -j DROP"] if sources else []
 
 
 def counting_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:
-    """Return the rules that let all packets pass, and count those from each of `sources` that are no probes."""
-    return [f"-A {chain} {probes(probe_port)} -j RETURN", *(f"-A {chain} -s {source}" for source in sources)]
+    """Return rules that drop nothing, but count the packets from each of `sources`, excluding probes."""
+    return [f"-A {chain} {probe_match(probe_port)} -j RETURN", *(f"-A {chain} -s {source}" for source in sources)]
 
 
 def discovery_rules(chain: str) -> list[str]:
-    """Return the IPv6 rules that let the kernels' own talk pass, as ARP does. It is no evidence of anything."""
-    return [f"-A {chain} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in _DISCOVERY]
+    """Return IPv6 rules that exempt neighbour discovery, like ARP in IPv4. Dropping it is no evidence of a fault."""
+    return [f"-A {chain} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in _DISCOVERY_TYPES]
 
 
-def probes(port: int) -> str:
-    """Return what matches the packets by which agents find out whether they hear each other."""
+def probe_match(port: int) -> str:
+    """Return the iptables match for the probes with which agents test connectivity."""
     return f"-p udp -m udp --dport {port}"
 
 
 def client_rules(chain: str, peers: Sequence[str], destination: str, port: int) -> list[str]:
-    """Return the rules that drop packets to the service's port from everybody but its peers."""
+    """Return rules that drop packets to the service's port unless they come from `peers`."""
     return [f"-A {chain} -s {','.join(peers)} -j RETURN", f"-A {chain} -d {destination} -p tcp --dport {port} -j DROP"]
 
 
@@ -76,20 +76,24 @@ def queue_rules(
     """
     if not sources:
         return []
-    to_us = f"-A {chain} -d {destination}"
-    back = _copying(to_us, destination, marks(number)) if duplicates else [_returning(to_us, marks(number))]
+    destination_match = f"-A {chain} -d {destination}"
+    release_rules = (
+        _copy_rules(destination_match, destination, queue_marks(number))
+        if duplicates
+        else [_return_rule(destination_match, queue_marks(number))]
+    )
     queue = f"-A {chain} -s {','.join(sources)} -d {destination} -j NFQUEUE --queue-num {number} --queue-bypass"
-    return [*back, queue]
+    return [*release_rules, queue]
 
 
-def _returning(to_us: str, bits: QueueMarks) -> str:
+def _return_rule(destination_match: str, bits: QueueMarks) -> str:
     """Return the rule that lets released packets pass, recognised by either mark."""
-    return f"{to_us} -m mark ! --mark 0x0/{bits.released | bits.twice:#x} -j RETURN"
+    return f"{destination_match} -m mark ! --mark 0x0/{bits.released | bits.twice:#x} -j RETURN"
 
 
-def _copying(to_us: str, destination: str, bits: QueueMarks) -> list[str]:
+def _copy_rules(destination_match: str, destination: str, bits: QueueMarks) -> list[str]:
     """Return the rules that let released packets pass, and copy those that are to be sent twice."""
-    released, twice = (f"{to_us} -m mark --mark {bit:#x}/{bit:#x}" for bit in bits)
+    released, twice = (f"{destination_match} -m mark --mark {bit:#x}/{bit:#x}" for bit in bits)
     return [
         f"{released} -j RETURN",
         # The copy inherits the mark, by which it must be recognised as released when it comes in.
@@ -103,5 +107,5 @@ def loss_rules(chain: str, sources: Sequence[str], destination: str, loss: float
     """Return the rule that drops that fraction of the packets from `sources` to `destination`, without a queue."""
     if not sources:
         return []
-    which = f"-s {','.join(sources)} -d {destination} -m statistic --mode random --probability {loss:.9f}"
-    return [f"-A {chain} {which} -j DROP"]
+    match = f"-s {','.join(sources)} -d {destination} -m statistic --mode random --probability {loss:.9f}"
+    return [f"-A {chain} {match} -j DROP"]

@@ -63,14 +63,14 @@ _NLMSGERR = struct.Struct("=i")  # the first field is the negated errno; 0 ackno
 _CFG_CMD = struct.Struct("!BxH")  # struct nfqnl_msg_config_cmd: command, protocol family (ignored since Linux 3.8)
 _CFG_PARAMS = struct.Struct("!IB")  # struct nfqnl_msg_config_params: bytes to copy, mode
 _VERDICT_HDR = struct.Struct("!II")  # struct nfqnl_msg_verdict_hdr: verdict, packet id
-_ATTRIBUTES_AT = _NLMSGHDR.size + _NFGENMSG.size
+_ATTRIBUTES_OFFSET = _NLMSGHDR.size + _NFGENMSG.size
 
 _COPIED_BYTES = 1  # The payload is not used, and the kernel reports the length only of truncated packets.
 _RECEIVE_BUFFER_BYTES = 16 << 20
 _DATAGRAM_BYTES = 8192
 DUMP = 0x1 | 0x300  # NLM_F_REQUEST | NLM_F_DUMP
 _DUMP_BYTES = 1 << 16
-_ANSWER_TIMEOUT_S = 5.0
+_REPLY_TIMEOUT_S = 5.0
 
 
 class Packet(NamedTuple):
@@ -101,15 +101,15 @@ class QueueSocket:
         self.number = number
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         try:
-            self._enlarge()
+            self._enlarge_receive_buffer()
             # Do not report a full buffer as an error: the packets have passed, and their missing ids show it.
             self._socket.setsockopt(_SOL_NETLINK, _NETLINK_NO_ENOBUFS, 1)
-            self._configure(configuration(number, max_length))
+            self._configure(configuration_message(number, max_length))
         except OSError:
             self._socket.close()
             raise
 
-    def _enlarge(self) -> None:
+    def _enlarge_receive_buffer(self) -> None:
         try:
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
         except PermissionError:  # root only in a private user namespace, where net.core.rmem_max is the limit
@@ -117,9 +117,9 @@ class QueueSocket:
 
     def _configure(self, message: bytes) -> None:
         """Send the message and wait for the acknowledgement. No packet can arrive before, since nothing is bound."""
-        self._socket.settimeout(_ANSWER_TIMEOUT_S)
+        self._socket.settimeout(_REPLY_TIMEOUT_S)
         self._socket.sendto(message, (0, 0))
-        code = error_code(self._socket.recv(_DATAGRAM_BYTES))
+        code = parse_error_code(self._socket.recv(_DATAGRAM_BYTES))
         if code:
             raise OSError(code, f"packet queue {self.number}: {os.strerror(code)}")
         self._socket.setblocking(False)
@@ -137,7 +137,7 @@ class QueueSocket:
             if (packet := parse_packet(datagram)) is not None:
                 yield packet
 
-    def give(self, verdicts: Iterable[PacketVerdict]) -> None:
+    def send_verdicts(self, verdicts: Iterable[PacketVerdict]) -> None:
         """Send the verdicts, in this order, with one system call."""
         self._socket.sendto(b"".join([verdict_message(self.number, verdict) for verdict in verdicts]), (0, 0))
 
@@ -146,7 +146,7 @@ class QueueSocket:
         self._socket.close()
 
 
-def configuration(number: int, max_length: int) -> bytes:
+def configuration_message(number: int, max_length: int) -> bytes:
     """Return the message that binds and configures the queue.
 
     It does not request large segments (GSO), so the kernel splits them first: packets are as they would be on the wire.
@@ -155,11 +155,11 @@ def configuration(number: int, max_length: int) -> bytes:
         _NFQNL_MSG_CONFIG,
         _NLM_F_REQUEST | _NLM_F_ACK,
         number,
-        attribute(_NFQA_CFG_CMD, _CFG_CMD.pack(_NFQNL_CFG_CMD_BIND, socket.AF_INET)),
-        attribute(_NFQA_CFG_PARAMS, _CFG_PARAMS.pack(_COPIED_BYTES, _NFQNL_COPY_PACKET)),
-        attribute(_NFQA_CFG_QUEUE_MAXLEN, _U32.pack(max_length)),
-        attribute(_NFQA_CFG_MASK, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
-        attribute(_NFQA_CFG_FLAGS, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
+        encode_attribute(_NFQA_CFG_CMD, _CFG_CMD.pack(_NFQNL_CFG_CMD_BIND, socket.AF_INET)),
+        encode_attribute(_NFQA_CFG_PARAMS, _CFG_PARAMS.pack(_COPIED_BYTES, _NFQNL_COPY_PACKET)),
+        encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, _U32.pack(max_length)),
+        encode_attribute(_NFQA_CFG_MASK, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
+        encode_attribute(_NFQA_CFG_FLAGS, _U32.pack(_NFQA_CFG_F_FAIL_OPEN)),
     )
 
 
@@ -169,33 +169,34 @@ def verdict_message(number: int, verdict: PacketVerdict) -> bytes:
         _NFQNL_MSG_VERDICT,
         _NLM_F_REQUEST,
         number,
-        attribute(_NFQA_VERDICT_HDR, _VERDICT_HDR.pack(verdict.verdict, verdict.id)),
-        attribute(_NFQA_MARK, _U32.pack(verdict.mark)),
+        encode_attribute(_NFQA_VERDICT_HDR, _VERDICT_HDR.pack(verdict.verdict, verdict.id)),
+        encode_attribute(_NFQA_MARK, _U32.pack(verdict.mark)),
     )
 
 
 def parse_packet(datagram: bytes) -> Packet | None:
-    """Return the packet in a message of the kernel; None for other messages.
+    """Return the packet in a kernel message; None for other messages.
 
-    Those are ENOENT for a verdict: the kernel has already dropped the packet together with its device.
+    The only other message is ENOENT in reply to a verdict, if the kernel has dropped the packet together with its
+    device.
     """
     _, kind, *_ = _NLMSGHDR.unpack_from(datagram)
     if kind != _NFQNL_MSG_PACKET:
         return None
-    identity, size, mark = 0, 0, 0
-    for attribute, start, end in attributes(datagram, _ATTRIBUTES_AT):
+    packet_id, size, mark = 0, 0, 0
+    for attribute, start, end in parse_attributes(datagram, _ATTRIBUTES_OFFSET):
         if attribute == _NFQA_PACKET_HDR:  # struct nfqnl_msg_packet_hdr: id, protocol, hook
-            (identity,) = _U32.unpack_from(datagram, start)
+            (packet_id,) = _U32.unpack_from(datagram, start)
         elif attribute == _NFQA_MARK:
             (mark,) = _U32.unpack_from(datagram, start)
         elif attribute == _NFQA_CAP_LEN:
             size = max(size, *_U32.unpack_from(datagram, start))
         elif attribute == _NFQA_PAYLOAD:  # the whole packet, unless there is a CAP_LEN
             size = max(size, end - start)
-    return Packet(identity, size, mark)
+    return Packet(packet_id, size, mark)
 
 
-def error_code(datagram: bytes) -> int:
+def parse_error_code(datagram: bytes) -> int:
     """Return the errno in the kernel's reply, 0 for an acknowledgement, ENOMSG if it is not a reply."""
     _, kind, *_ = _NLMSGHDR.unpack_from(datagram)
     if kind != _NLMSG_ERROR:
@@ -203,41 +204,41 @@ def error_code(datagram: bytes) -> int:
     return -int(_NLMSGERR.unpack_from(datagram, _NLMSGHDR.size)[0])
 
 
-def dumped(kernel: socket.socket) -> Iterator[bytes]:
+def receive_dump(kernel: socket.socket) -> Iterator[bytes]:
     """Return the bodies of the messages that answer a request with NLM_F_DUMP. Raises OSError if it is refused."""
     while True:
-        datagram, at = kernel.recv(_DUMP_BYTES), 0
-        while at < len(datagram):
-            length, kind, *_ = _NLMSGHDR.unpack_from(datagram, at)
+        datagram, offset = kernel.recv(_DUMP_BYTES), 0
+        while offset < len(datagram):
+            length, kind, *_ = _NLMSGHDR.unpack_from(datagram, offset)
             if kind == _NLMSG_DONE:
                 return
             if kind == _NLMSG_ERROR:
-                code = error_code(datagram[at:])
+                code = parse_error_code(datagram[offset:])
                 raise OSError(code, os.strerror(code))
-            yield datagram[at + _NLMSGHDR.size : at + length]
-            at += length + -length % 4
+            yield datagram[offset + _NLMSGHDR.size : offset + length]
+            offset += length + -length % 4
 
 
 def _queue_message(kind: int, flags: int, number: int, *attributes: bytes) -> bytes:
-    return message(kind, flags, _NFGENMSG.pack(socket.AF_UNSPEC, 0, number), *attributes)
+    return encode_message(kind, flags, _NFGENMSG.pack(socket.AF_UNSPEC, 0, number), *attributes)
 
 
-def message(kind: int, flags: int, *body: bytes) -> bytes:
+def encode_message(kind: int, flags: int, *body: bytes) -> bytes:
     """Return a message of any netlink protocol."""
     return b"".join((_NLMSGHDR.pack(_NLMSGHDR.size + sum(map(len, body)), kind, flags, 0, 0), *body))
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def encode_attribute(kind: int, value: bytes) -> bytes:
     """Return an attribute, padded."""
     length = _NLATTR.size + len(value)
     return _NLATTR.pack(length, kind) + value + bytes(-length % 4)
 
 
-def attributes(datagram: bytes, at: int) -> Iterator[tuple[int, int, int]]:
+def parse_attributes(datagram: bytes, offset: int) -> Iterator[tuple[int, int, int]]:
     """Return the type of each attribute from that offset on, and where its value starts and ends."""
-    while at + _NLATTR.size <= len(datagram):
-        length, kind = _NLATTR.unpack_from(datagram, at)
+    while offset + _NLATTR.size <= len(datagram):
+        length, kind = _NLATTR.unpack_from(datagram, offset)
         if length < _NLATTR.size:
             return
-        yield kind, at + _NLATTR.size, at + length
-        at += length + -length % 4
+        yield kind, offset + _NLATTR.size, offset + length
+        offset += length + -length % 4

@@ -1,12 +1,13 @@
-"""A packet queue: takes packets from the kernel, holds them, and releases or drops them in time.
+"""A packet queue (NFQUEUE): receives packets from the kernel, holds them, and releases or drops them on schedule.
 
-The thread sleeps in select until a packet arrives or the next one is due; select, because the timeout of poll is too
-coarse. In a process without other busy threads it wakes up on time. Otherwise it waits for the interpreter lock, which
+The thread sleeps in select until a packet arrives or the next one is due; the timeout of poll would be too coarse. In a
+process without other busy threads it wakes up on time. Otherwise it waits for the interpreter lock, which
 `sys.setswitchinterval(1e-4)` keeps short (measured in benchmarks/traffic.py).
 
-However the process ends, the kernel drops the packets that are held and lets all later ones pass.
+However the process exits, the kernel drops the held packets and lets all later ones pass.
 
-Not responsible for what happens to a packet (`traffic`), messages to the kernel (`netlink`), or rules (`rules`).
+See `traffic_shaping` for the decision on each packet, `netlink` for kernel messages, and `iptables_rules` for the
+rules.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ import time
 from dataclasses import dataclass, replace
 from random import Random
 
-from .iptables_rules import marks
+from .iptables_rules import queue_marks
 from .netlink import DROP, REPEAT, Packet, PacketVerdict, QueueSocket
 from .traffic_shaping import NOTICEABLE_NS, Scheduler, Traffic
 
 _MAX_LENGTH = 65536
-_BATCH = 64
+_BATCH_SIZE = 64
 """How many packets are read before due ones are released."""
-_END_TIMEOUT_S = 5.0
-_IDS = 1 << 32
+_CLOSE_TIMEOUT_S = 5.0
+_PACKET_ID_MODULUS = 1 << 32
 
 
 @dataclass(slots=True)
 class PacketCounters:
-    """How many packets met each fate since the queue was started."""
+    """Packet counts by outcome since the queue was started."""
 
     received: int = 0
     delayed: int = 0
@@ -51,18 +52,18 @@ class PacketCounters:
 class PacketQueue:
     """Queue `number` of this network namespace, which shapes its packets until it is closed.
 
-    `rules.queue_rules` send packets there. Raises OSError if the queue cannot be opened: EPERM without NET_ADMIN, EPERM
-    or EBUSY if another process owns it.
+    `iptables_rules.queue_rules` send packets to it. Raises OSError if the queue cannot be opened: EPERM without
+    NET_ADMIN, EPERM or EBUSY if another process owns it.
     """
 
     def __init__(self, number: int, traffic: Traffic, seed: int) -> None:
         self._scheduler = Scheduler(traffic, Random(seed))
-        self._marks = marks(number)
+        self._marks = queue_marks(number)
         self._socket = QueueSocket(number, _MAX_LENGTH)
         self._counters = PacketCounters()
         self._held: list[tuple[int, int, PacketVerdict]] = []  # a heap of (release time, order of arrival, verdict)
         self._last_id = 0
-        self._open, self._closing = socket.socketpair()  # closing one end wakes up the thread
+        self._close_sender, self._close_receiver = socket.socketpair()  # closing one end wakes up the thread
         self._thread = threading.Thread(target=self._run, name=f"packet queue {number}", daemon=True)
         self._thread.start()
 
@@ -77,29 +78,29 @@ class PacketQueue:
 
     def close(self) -> None:
         """Release all held packets and close the queue. Remove its rules first."""
-        self._open.close()
-        self._thread.join(_END_TIMEOUT_S)
+        self._close_sender.close()
+        self._thread.join(_CLOSE_TIMEOUT_S)
 
     def _run(self) -> None:
         try:
             while not self._wait():
                 self._receive()
                 self._release(time.monotonic_ns())
-            self._empty()
+            self._drain()
         finally:
             self._socket.close()
-            self._closing.close()
+            self._close_receiver.close()
 
     def _wait(self) -> bool:
         """Wait for a packet, the next release or `close`, and return whether the queue was closed."""
         timeout_s = max(0, self._held[0][0] - time.monotonic_ns()) / 1e9 if self._held else None
-        watched: tuple[QueueSocket | socket.socket, ...] = (self._socket, self._closing)
+        watched: tuple[QueueSocket | socket.socket, ...] = (self._socket, self._close_receiver)
         readable, _, _ = select.select(watched, [], [], timeout_s)
-        return self._closing in readable
+        return self._close_receiver in readable
 
-    def _empty(self) -> None:
+    def _drain(self) -> None:
         """Release all packets that are held here or waiting in the kernel, unless they keep arriving."""
-        for _ in range(_MAX_LENGTH // _BATCH):
+        for _ in range(_MAX_LENGTH // _BATCH_SIZE):
             if not self._receive():
                 break
         self._release(None)
@@ -108,17 +109,17 @@ class PacketQueue:
         """Read up to a batch of packets, and return how many arrived."""
         before = self._counters.received
         # The clock is read for each packet, because more arrive while this thread waits for the interpreter lock.
-        arrivals = ((packet, time.monotonic_ns()) for packet in self._socket.receive(_BATCH))
-        verdicts = [verdict for packet, now_ns in arrivals if (verdict := self._judge(packet, now_ns))]
+        arrivals = ((packet, time.monotonic_ns()) for packet in self._socket.receive(_BATCH_SIZE))
+        verdicts = [verdict for packet, now_ns in arrivals if (verdict := self._schedule_packet(packet, now_ns))]
         if verdicts:
-            self._socket.give(verdicts)
+            self._socket.send_verdicts(verdicts)
         return self._counters.received - before
 
-    def _judge(self, packet: Packet, now_ns: int) -> PacketVerdict | None:
+    def _schedule_packet(self, packet: Packet, now_ns: int) -> PacketVerdict | None:
         """Return the verdict for a packet, or None if it is held."""
         counters = self._counters
         counters.received += 1
-        counters.missed += (packet.id - self._last_id - 1) % _IDS
+        counters.missed += (packet.id - self._last_id - 1) % _PACKET_ID_MODULUS
         self._last_id = packet.id
         releases_ns, overtakes = self._scheduler.decide(now_ns, packet.size)
         if not releases_ns:
@@ -139,8 +140,8 @@ class PacketQueue:
         due = []
         while self._held and (until_ns is None or self._held[0][0] <= until_ns):
             due.append(heapq.heappop(self._held)[2])
-            if len(due) == _BATCH:
-                self._socket.give(due)
+            if len(due) == _BATCH_SIZE:
+                self._socket.send_verdicts(due)
                 due = []
         if due:
-            self._socket.give(due)
+            self._socket.send_verdicts(due)

@@ -1,6 +1,6 @@
-"""A process that outlives its parent and is found again through a pid file, with all that it has started.
+"""Control a process and its descendants through a pid file, so that the process can outlive its parent.
 
-The file contains the pid and the start time of the process, because pids are reused.
+The file contains the start time of the process as well as its pid, because pids are reused.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-_REAP_S = 5.0
+_REAP_TIMEOUT_S = 5.0
 _POLL_S = 0.002
 
 
@@ -37,7 +37,7 @@ class ProcessState(NamedTuple):
         return self.code not in "ZX"
 
 
-def state_of(pid: int) -> ProcessState | None:
+def read_process_state(pid: int) -> ProcessState | None:
     """Return the state of the process with that pid (proc(5), fields 3 to 5 and 22 of stat); None if there is none."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
@@ -55,34 +55,36 @@ def all_pids() -> list[int]:
 
 def descendants(root: int) -> list[ProcessState]:
     """Return the living descendants of a process, parents before their children."""
-    children_of = _listed_children if Path("/proc/self/task", str(os.getpid()), "children").exists() else _searched()
-    found = children_of(root)
-    for state in found:  # which grows meanwhile
-        found += children_of(state.pid)
-    return [state for state in found if state.is_alive]
+    children_of = (
+        _read_children if Path("/proc/self/task", str(os.getpid()), "children").exists() else _build_children_lookup()
+    )
+    states = children_of(root)
+    for state in states:  # breadth-first: the list grows during the loop
+        states += children_of(state.pid)
+    return [state for state in states if state.is_alive]
 
 
-def _listed_children(parent: int) -> list[ProcessState]:
+def _read_children(parent: int) -> list[ProcessState]:
     """Return the children of a process, as the kernel lists them for each of its threads."""
     pids: list[str] = []
     with suppress(OSError):  # the process has just ended
         for thread in os.listdir(f"/proc/{parent}/task"):
-            with suppress(OSError):  # only the thread has
+            with suppress(OSError):  # only this thread has ended
                 pids += Path(f"/proc/{parent}/task/{thread}/children").read_text(encoding="ascii").split()
-    return [state for pid in pids if (state := state_of(int(pid))) is not None]
+    return [state for pid in pids if (state := read_process_state(int(pid))) is not None]
 
 
-def _searched() -> Callable[[int], list[ProcessState]]:
-    """Return the same for a kernel without such lists, after a look at all processes."""
+def _build_children_lookup() -> Callable[[int], list[ProcessState]]:
+    """Scan all processes and return a function from a pid to its children, for kernels that do not list children."""
     children: dict[int, list[ProcessState]] = {}
     for pid in all_pids():
-        if (state := state_of(pid)) is not None:
+        if (state := read_process_state(pid)) is not None:
             children.setdefault(state.parent, []).append(state)
     return lambda parent: children.get(parent, [])[:]
 
 
 class Process:
-    """The process in `pid_file`, whoever started it."""
+    """The process that `pid_file` names, which an earlier agent may have started."""
 
     def __init__(self, pid_file: Path) -> None:
         self.pid_file = pid_file
@@ -96,18 +98,18 @@ class Process:
             pid, started = map(int, self.pid_file.read_text(encoding="ascii").split())
         except (OSError, ValueError):
             return None
-        state = state_of(pid)
+        state = read_process_state(pid)
         return state if state is not None and state.started == started and state.is_alive else None
 
-    def family(self) -> list[ProcessState]:
-        """Return the process and all that it has started, as far as they live, parents before their children."""
+    def tree(self) -> list[ProcessState]:
+        """Return the process and its living descendants, parents before their children."""
         state = self.state()
         return [] if state is None else [state, *descendants(state.pid)]
 
     def is_stopped(self) -> bool:
-        """Return whether all of the family is stopped."""
-        family = self.family()
-        return bool(family) and all(state.code == "T" for state in family)
+        """Return whether every process in the tree is stopped."""
+        tree = self.tree()
+        return bool(tree) and all(state.code == "T" for state in tree)
 
     def start(self, command: Sequence[str], directory: Path, output: Path, variables: Mapping[str, str]) -> None:
         """Start the command unless the process is running. Its output is appended to a file. Raises OSError."""
@@ -126,27 +128,27 @@ class Process:
         self.adopt(child)
 
     def adopt(self, child: subprocess.Popen[bytes]) -> None:
-        """Make a child of ours, which has just been started, the process."""
+        """Track a child process that has just been started, and write its pid file."""
         if self._child is not None:  # it may still be exiting, and would stay a zombie
             with suppress(subprocess.TimeoutExpired):
-                self._child.wait(_REAP_S)
+                self._child.wait(_REAP_TIMEOUT_S)
         self._child = child
-        self._remember(child.pid)
+        self._write_pid_file(child.pid)
 
-    def _remember(self, pid: int) -> None:
-        state = state_of(pid)
-        new = self.pid_file.with_suffix(".new")
-        new.write_text(f"{pid} {state.started if state else 0}\n", encoding="ascii")
-        new.replace(self.pid_file)
+    def _write_pid_file(self, pid: int) -> None:
+        state = read_process_state(pid)
+        temporary = self.pid_file.with_suffix(".new")
+        temporary.write_text(f"{pid} {state.started if state else 0}\n", encoding="ascii")
+        temporary.replace(self.pid_file)
 
     def kill(self, deadline_s: float) -> int | None:
-        """SIGKILL the family and wait until all are gone. Return the pid of the first, None if nobody was there."""
-        return self._drive(signal.SIGKILL, "exit", lambda state: True, deadline_s)
+        """SIGKILL the tree and wait until it is gone. Return the first pid, or None if no process was running."""
+        return self._signal_until_settled(signal.SIGKILL, "exit", lambda state: True, deadline_s)
 
     def stop(self, deadline_s: float) -> int | None:
-        """SIGTERM the family, even if it is stopped, and wait until the process is gone. Returns as `kill` does.
+        """SIGTERM the tree, even if it is stopped, and wait until the main process is gone. Returns as `kill` does.
 
-        What is left of the family then is killed.
+        Any remaining descendants are then killed.
         """
         pid = self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
@@ -155,40 +157,41 @@ class Process:
         return pid
 
     def pause(self, deadline_s: float) -> int | None:
-        """SIGSTOP the family and wait until the kernel has stopped all of it. Returns as `kill` does."""
-        return self._drive(signal.SIGSTOP, "stop", lambda state: state.code != "T", deadline_s)
+        """SIGSTOP the tree and wait until every process in it is stopped. Returns as `kill` does."""
+        return self._signal_until_settled(signal.SIGSTOP, "stop", lambda state: state.code != "T", deadline_s)
 
     def resume(self, deadline_s: float) -> int | None:
-        """SIGCONT the family and wait until the kernel has resumed all of it. Returns as `kill` does."""
-        return self._drive(signal.SIGCONT, "resume", lambda state: state.code == "T", deadline_s)
+        """SIGCONT the tree and wait until no process in it is stopped. Returns as `kill` does."""
+        return self._signal_until_settled(signal.SIGCONT, "resume", lambda state: state.code == "T", deadline_s)
 
-    def _drive(
-        self, number: signal.Signals, what: str, is_due: Callable[[ProcessState], bool], deadline_s: float
+    def _signal_until_settled(
+        self, number: signal.Signals, action: str, needs_signal: Callable[[ProcessState], bool], deadline_s: float
     ) -> int | None:
-        """Send the signal to those that are due until none is. Return the pid of the first, None if nobody was there.
+        """Signal the processes that satisfy `needs_signal` until none does. Return the first pid, or None if there was
+        none.
 
-        A process may fork while the family is looked up, so it must be found in order twice.
+        A process may fork during a scan of the tree, so two consecutive scans must find nothing to signal.
         """
-        first = next((state.pid for state in self.family()), None)
-        in_order = 0
+        first_pid = next((state.pid for state in self.tree()), None)
+        settled_scans = 0
 
         def is_done() -> bool:
-            nonlocal in_order
-            due = [state for state in self.family() if is_due(state)]
-            _send(number, due)
-            in_order = 0 if due else in_order + 1
-            return in_order == 2
+            nonlocal settled_scans
+            pending = [state for state in self.tree() if needs_signal(state)]
+            _send_signal(number, pending)
+            settled_scans = 0 if pending else settled_scans + 1
+            return settled_scans == 2
 
-        wait_until(f"{self.pid_file.stem} did not {what}", is_done, deadline_s)
-        return first
+        wait_until(f"{self.pid_file.stem} did not {action}", is_done, deadline_s)
+        return first_pid
 
     def signal(self, number: signal.Signals) -> int | None:
-        """Send the signal to the whole family. Return the pid of the first one, or None if nobody was there."""
-        return _send(number, self.family())
+        """Send the signal to the whole tree. Return the first pid, or None if no process was running."""
+        return _send_signal(number, self.tree())
 
 
-def _send(number: signal.Signals, processes: Iterable[ProcessState]) -> int | None:
-    """Send the signal, and return the pid of the first process that was there."""
+def _send_signal(number: signal.Signals, processes: Iterable[ProcessState]) -> int | None:
+    """Send the signal to the processes, and return the pid of the first one that still existed."""
     reached = []
     for state in processes:
         with suppress(ProcessLookupError):  # it has just exited

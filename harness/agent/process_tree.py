@@ -1,6 +1,6 @@
-"""The process tree of a node: its command, with everything that this has started, daemons included.
+"""The process tree of a node: its command and all descendants, including daemons.
 
-A `keeper` is the root of the tree, and survives the agent. It gets none of the signals.
+A `supervisor` process is the root of the tree and outlives the agent. Faults never signal the supervisor.
 """
 
 from __future__ import annotations
@@ -14,128 +14,134 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from .measurements import Ending
-from .process import Process, ProcessState, descendants, state_of
+from .measurements import ProcessExit
+from .process import Process, ProcessState, descendants, read_process_state
 
-_KEEPER = Path(__file__).with_name("supervisor.py")
+_SUPERVISOR_SCRIPT = Path(__file__).with_name("supervisor.py")
 _DEADLINE_S = 10.0
-_SENT_BY_PEOPLE = (signal.SIGKILL, signal.SIGTERM)
-"""Signals that no program gets for a mistake of its own, as it gets SIGSEGV or SIGABRT."""
-_SHELL = 128
-_MARK = "SPLITBRAIN_DIRECTORY"
-"""The variable by which all processes of a run are found on a machine. A keeper must outlive those that it keeps."""
+_EXTERNAL_SIGNALS = (signal.SIGKILL, signal.SIGTERM)
+"""Signals that always come from outside, unlike SIGSEGV or SIGABRT, which a program gets for its own bugs."""
+_SHELL_SIGNAL_OFFSET = 128
+_RUN_VARIABLE = "SPLITBRAIN_DIRECTORY"
+"""The variable by which cleanup finds a run's processes. The supervisor lacks it, since it must outlive its children.
+"""
 
 
-def ending(pid: int, status: int) -> Ending:
-    """Return how a process ended with that status: -N after signal N, or 128 + N if a shell was in between."""
-    number = -status if status < 0 else status - _SHELL
-    if status < 0 or number in _SENT_BY_PEOPLE:
-        return Ending(pid, _SHELL + number, signal.Signals(number).name, number in _SENT_BY_PEOPLE)
-    return Ending(pid, status)
+def decode_exit_status(pid: int, status: int) -> ProcessExit:
+    """Decode an exit status, which is -N after signal N, or 128 + N if a shell reported the signal."""
+    number = -status if status < 0 else status - _SHELL_SIGNAL_OFFSET
+    if status < 0 or number in _EXTERNAL_SIGNALS:
+        return ProcessExit(pid, _SHELL_SIGNAL_OFFSET + number, signal.Signals(number).name, number in _EXTERNAL_SIGNALS)
+    return ProcessExit(pid, status)
 
 
-class Node(Process):
-    """A node's process and its family. The agent records which of its ends are its own work."""
+class NodeProcess(Process):
+    """The processes of a node. Exits that the agent causes are recorded, to tell them apart from crashes."""
 
     def __init__(self, pid_file: Path) -> None:
         super().__init__(pid_file)
-        self._own_ends = pid_file.with_name("ends.agent")
-        self.servers: set[int] = set()
-        """The processes that were seen to listen on the node's port, and that the agent has not ended."""
+        self._intended_exits_file = pid_file.with_name("ends.agent")
+        self.listener_pids: set[int] = set()
+        """The processes that were seen listening on the node's port, and that the agent has not terminated."""
 
     def kill(self, deadline_s: float) -> int | None:
-        self._end_ourselves()
+        self._record_intended_exit()
         return super().kill(deadline_s)
 
     def stop(self, deadline_s: float) -> int | None:
-        self._end_ourselves()
+        self._record_intended_exit()
         return super().stop(deadline_s)
 
-    def _end_ourselves(self) -> None:
-        self.servers -= {pid for pid in self.servers if (state := state_of(pid)) and state.is_alive}
+    def _record_intended_exit(self) -> None:
+        """Record that the agent is about to terminate the node, so that the exit is not reported as a crash."""
+        self.listener_pids -= {
+            pid for pid in self.listener_pids if (state := read_process_state(pid)) and state.is_alive
+        }
         if (state := self.state()) is not None:
-            with self._own_ends.open("a", encoding="ascii") as file:
+            with self._intended_exits_file.open("a", encoding="ascii") as file:
                 file.write(f"{state.pid}\n")
 
-    def endings(self) -> list[Ending]:
-        """Return how the process ended each time that no agent ended it, as far as that is known."""
-        ours = set(map(int, _lines(self._own_ends)))
-        return [ending(pid, status) for pid, status in self._ends() if pid not in ours]
+    def unexpected_exits(self) -> list[ProcessExit]:
+        """Return the known exits of the process that no agent caused."""
+        intended = set(map(int, _read_lines(self._intended_exits_file)))
+        return [decode_exit_status(pid, status) for pid, status in self._exit_statuses() if pid not in intended]
 
-    def has_left(self) -> bool:
-        """Return whether the process has ended, and no agent has ended it."""
+    def has_exited_unexpectedly(self) -> bool:
+        """Return whether the process has exited without an agent causing it."""
         if self.state() is not None:
             return False
-        last = [int(line.split()[0]) for line in _lines(self.pid_file)]
-        return any(one.pid in last for one in self.endings())
+        last = [int(line.split()[0]) for line in _read_lines(self.pid_file)]
+        return any(process_exit.pid in last for process_exit in self.unexpected_exits())
 
     @abstractmethod
-    def _ends(self) -> Iterable[tuple[int, int]]:
+    def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         """Return the pid of each process that has ended, with its exit code, or -N after signal N."""
 
 
-class NodeTree(Node):
+class NodeTree(NodeProcess):
     """The processes of the node in `directory`; `state` is that of its command."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory / "node.pid")
-        self._keeper = Process(directory / "keeper.pid")
-        self._record = directory / "ends"
-        self._orphans = directory / "ends.orphans"
+        self._supervisor = Process(directory / "keeper.pid")
+        self._exits_file = directory / "ends"
+        self._orphan_exits_file = directory / "ends.orphans"
 
-    def family(self) -> list[ProcessState]:
+    def tree(self) -> list[ProcessState]:
         """Return all processes of the node, also when its command has ended."""
-        keeper = self._keeper.state()
-        return super().family() if keeper is None else descendants(keeper.pid)
+        supervisor = self._supervisor.state()
+        return super().tree() if supervisor is None else descendants(supervisor.pid)
 
     def start(self, command: Sequence[str], directory: Path, output: Path, variables: Mapping[str, str]) -> None:
-        """Start the command unless it is running, after killing what an earlier one has left. Raises OSError."""
+        """Start the command unless it is running. Leftovers of an earlier start are killed first. Raises OSError."""
         if self.state() is not None:
             return
         super().kill(_DEADLINE_S)
-        keeper = subprocess.Popen(
-            [sys.executable, "-I", "-S", _KEEPER],
+        supervisor = subprocess.Popen(
+            [sys.executable, "-I", "-S", _SUPERVISOR_SCRIPT],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             cwd=directory,
-            env={name: value for name, value in os.environ.items() if name != _MARK},
+            env={name: value for name, value in os.environ.items() if name != _RUN_VARIABLE},
             start_new_session=True,
         )
-        self._keeper.adopt(keeper)
-        whole = {**os.environ, **variables}
+        self._supervisor.adopt(supervisor)
+        environment = {**os.environ, **variables}
         request = {
-            "record": str(self._record),
-            "orphans": str(self._orphans),
+            "record": str(self._exits_file),
+            "orphans": str(self._orphan_exits_file),
             "command": command,
-            "variables": whole,
+            "variables": environment,
             "output": str(output),
         }
-        assert keeper.stdin is not None
-        assert keeper.stdout is not None
-        with keeper.stdin as questions, keeper.stdout as answers:
-            questions.write(json.dumps(request).encode() + b"\n")
-            questions.flush()
-            answer = json.loads(answers.readline())
-        if "error" in answer:
-            raise OSError(*answer["error"])
-        self._remember(answer["pid"])
+        assert supervisor.stdin is not None
+        assert supervisor.stdout is not None
+        with supervisor.stdin as requests, supervisor.stdout as replies:
+            requests.write(json.dumps(request).encode() + b"\n")
+            requests.flush()
+            reply = json.loads(replies.readline())
+        if "error" in reply:
+            raise OSError(*reply["error"])
+        self._write_pid_file(reply["pid"])
 
-    def _ends(self) -> Iterable[tuple[int, int]]:
-        # A keeper that has ended without a word about its command was killed with it. Its records are read after
-        # looking at it, since it may write one and end in between.
-        last = _lines(self.pid_file)[-1:] if self.state() is None and self._keeper.state() is None else []
-        daemons = [(pid, status) for pid, status in _statuses(self._orphans) if pid in self.servers]
-        ends = [*daemons, *_statuses(self._record)]
+    def _exit_statuses(self) -> Iterable[tuple[int, int]]:
+        # If the supervisor exited without recording the command's status, both were killed together. Check the
+        # supervisor before reading its records, because it may write a record and exit between the two steps.
+        last = _read_lines(self.pid_file)[-1:] if self.state() is None and self._supervisor.state() is None else []
+        daemons = [
+            (pid, status) for pid, status in _read_statuses(self._orphan_exits_file) if pid in self.listener_pids
+        ]
+        statuses = [*daemons, *_read_statuses(self._exits_file)]
         unrecorded = [int(line.split()[0]) for line in last]
-        return [*ends, *((pid, -signal.SIGKILL) for pid in unrecorded if pid not in dict(ends))]
+        return [*statuses, *((pid, -signal.SIGKILL) for pid in unrecorded if pid not in dict(statuses))]
 
 
-def _statuses(path: Path) -> list[tuple[int, int]]:
-    return [(int(pid), int(status)) for pid, status in map(str.split, _lines(path))]
+def _read_statuses(path: Path) -> list[tuple[int, int]]:
+    return [(int(pid), int(status)) for pid, status in map(str.split, _read_lines(path))]
 
 
-def _lines(path: Path) -> list[str]:
+def _read_lines(path: Path) -> list[str]:
     try:
         return path.read_text(encoding="ascii").splitlines()
     except FileNotFoundError:

@@ -1,15 +1,16 @@
-"""Runs a node's command, and keeps together what the command starts: a script of its own, for `node`.
+"""A standalone script that runs a node's command and keeps all its descendants in one tree; see `process_tree`.
 
-    keeper ─┬─ command ── ...
-            └─ whatever has lost its parent, such as a daemon that forked twice
+    supervisor ─┬─ command ── ...
+                └─ orphans, such as a daemon that forked twice
 
-The keeper is a child subreaper (prctl(2)): the kernel makes it the parent of each descendant whose own parent has
-ended. So no process leaves the tree, whatever its session, its environment or its name. It ends when the tree is empty.
+The supervisor is a child subreaper (prctl(2)): the kernel makes it the parent of every orphaned descendant. So no
+process leaves the tree, whatever its session, environment or name. The supervisor exits when the tree is empty.
 
-It reads what to run from stdin, and answers on stdout that it runs, or why it does not. When the command ends, it adds
-to a file how, since the agent may be another one by then. Orphans that a signal ends earlier go to a second file.
+It reads the command from stdin, and prints the pid or an error to stdout. It appends the command's exit status to a
+file, because the agent may have been replaced by then. Orphans that a signal kills before that are recorded in a second
+file.
 
-It also bounds the node's log, which would otherwise fill the disk, above all after the harness was killed.
+It also limits the size of the node's log, which could otherwise fill the disk, especially after the harness was killed.
 """
 
 import ctypes
@@ -24,10 +25,10 @@ from contextlib import suppress
 
 _PR_SET_CHILD_SUBREAPER = 36
 
-MOST_LOG_BYTES = 8 << 20
+MAX_LOG_BYTES = 8 << 20
 _HEAD_BYTES = 1 << 20
 _TAIL_BYTES = 4 << 20
-_GAP = b"\n[splitbrain: the middle of this log was removed]\n"
+_GAP_MARKER = b"\n[splitbrain: the middle of this log was removed]\n"
 _LOG_PERIOD_S = 0.1
 
 
@@ -35,32 +36,35 @@ def read_log(path: str | os.PathLike[str]) -> bytes:
     """Return a log, or the beginning and the end of a long one. Raises OSError."""
     with open(path, "rb") as log:
         fcntl.flock(log, fcntl.LOCK_SH)
-        if (size := os.fstat(log.fileno()).st_size) <= MOST_LOG_BYTES:
+        if (size := os.fstat(log.fileno()).st_size) <= MAX_LOG_BYTES:
             return log.read(size)
-        return log.read(_HEAD_BYTES) + _GAP + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
+        return log.read(_HEAD_BYTES) + _GAP_MARKER + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
 
 
 def shorten_log(path: str | os.PathLike[str]) -> None:
-    """Remove the middle of a long log, if possible. That happens in place, since its writers go on appending."""
+    """Remove the middle of a long log, if possible. The file is edited in place, since its writers keep appending."""
     with suppress(OSError), open(path, "r+b", buffering=0) as log:
         fcntl.flock(log, fcntl.LOCK_EX)
-        if (size := os.fstat(log.fileno()).st_size) > MOST_LOG_BYTES:
+        if (size := os.fstat(log.fileno()).st_size) > MAX_LOG_BYTES:
             log.seek(_HEAD_BYTES)
-            log.write(_GAP + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES))
-            # What was appended meanwhile may be the node's last words.
-            late = max(size, os.fstat(log.fileno()).st_size - _HEAD_BYTES)
-            log.write(os.pread(log.fileno(), _HEAD_BYTES, late))
+            log.write(_GAP_MARKER + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES))
+            # Keep what was appended meanwhile: it may explain why the node exited.
+            appended_from = max(size, os.fstat(log.fileno()).st_size - _HEAD_BYTES)
+            log.write(os.pread(log.fileno(), _HEAD_BYTES, appended_from))
             log.truncate()
 
 
-def _bound_log(path: str) -> None:
+def _shorten_log_periodically(path: str) -> None:
     while True:
         shorten_log(path)
         time.sleep(_LOG_PERIOD_S)
 
 
-def keep(record: str, orphans: str, command: list[str], variables: dict[str, str], output: str) -> None:
-    """Run the command, print its pid or the error, and return when nothing of it is left."""
+def supervise(record: str, orphans: str, command: list[str], variables: dict[str, str], output: str) -> None:
+    """Run the command, print its pid or the error, and return when all its descendants have exited.
+
+    `record` and `orphans` are the files for exit statuses, and `output` is the log.
+    """
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     try:
         with open(output, "ab") as log:
@@ -76,7 +80,7 @@ def keep(record: str, orphans: str, command: list[str], variables: dict[str, str
         print(json.dumps({"error": [error.errno, error.strerror, error.filename]}), flush=True)
         return
     print(json.dumps({"pid": child.pid}), flush=True)
-    threading.Thread(target=_bound_log, args=(output,), daemon=True).start()
+    threading.Thread(target=_shorten_log_periodically, args=(output,), daemon=True).start()
     while True:
         try:
             pid, status = os.wait()
@@ -86,9 +90,9 @@ def keep(record: str, orphans: str, command: list[str], variables: dict[str, str
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)
         if pid == child.pid or (os.WIFSIGNALED(status) and child.returncode is None):
-            with open(record if pid == child.pid else orphans, "a", encoding="ascii") as ends:
-                ends.write(f"{pid} {os.waitstatus_to_exitcode(status)}\n")
+            with open(record if pid == child.pid else orphans, "a", encoding="ascii") as file:
+                file.write(f"{pid} {os.waitstatus_to_exitcode(status)}\n")
 
 
 if __name__ == "__main__":
-    keep(**json.loads(sys.stdin.readline()))
+    supervise(**json.loads(sys.stdin.readline()))

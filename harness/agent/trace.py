@@ -9,8 +9,8 @@ from collections.abc import Collection
 from pathlib import Path
 
 _POLL_S = 0.001
-_MOST_BYTES = 1 << 18
-"""Whatever was written before so much is too old to matter."""
+_MAX_BACKLOG_BYTES = 1 << 18
+"""Events that are further than this from the end of the file are too old to matter, and are skipped."""
 
 
 class TraceFollower:
@@ -21,36 +21,39 @@ class TraceFollower:
         self._offset: int | None = None
 
     def wait(self, kinds: Collection[str], limit_s: float) -> list[tuple[str, int]]:
-        """Return the kind and the age in nanoseconds of each new record of these kinds, as soon as there is one.
+        """Wait up to `limit_s` for new events of these kinds, and return the kind and age in nanoseconds of each.
 
-        The age is 0 if the record does not tell it.
+        The age is 0 if the event has no timestamp.
         """
-        deadline_s, words = time.monotonic() + limit_s, [json.dumps(kind).encode() for kind in kinds]
+        deadline_s, quoted_kinds = time.monotonic() + limit_s, [json.dumps(kind).encode() for kind in kinds]
         while True:
-            records = (_record(line) for line in self._new_lines() if any(word in line for word in words))
-            found = [(kind, age_ns) for kind, age_ns in records if kind in kinds]
-            if found or time.monotonic() >= deadline_s:
-                return found
+            events = (
+                _parse_event(line) for line in self._read_new_lines() if any(quoted in line for quoted in quoted_kinds)
+            )
+            matches = [(kind, age_ns) for kind, age_ns in events if kind in kinds]
+            if matches or time.monotonic() >= deadline_s:
+                return matches
             time.sleep(_POLL_S)
 
-    def _new_lines(self) -> list[bytes]:
+    def _read_new_lines(self) -> list[bytes]:
         try:
             size = os.stat(self._path).st_size
         except FileNotFoundError:
             size = 0
-        self._offset = size if self._offset is None else max(self._offset, size - _MOST_BYTES)
+        self._offset = size if self._offset is None else max(self._offset, size - _MAX_BACKLOG_BYTES)
         if size <= self._offset:
             return []
         with self._path.open("rb") as file:
             file.seek(self._offset)
-            *lines, unfinished = file.read(_MOST_BYTES).split(b"\n")
-            self._offset = file.tell() - len(unfinished)
+            *lines, partial_line = file.read(_MAX_BACKLOG_BYTES).split(b"\n")
+            self._offset = file.tell() - len(partial_line)
         return lines
 
 
-def _record(line: bytes) -> tuple[str, int]:
+def _parse_event(line: bytes) -> tuple[str, int]:
+    """Return the kind and the age in nanoseconds of a trace event; an empty kind if the line is malformed."""
     try:
-        record, now_ns = json.loads(line), time.monotonic_ns()
-        return str(record["kind"]), max(0, now_ns - int(record.get("time_ns", now_ns)))
+        event, now_ns = json.loads(line), time.monotonic_ns()
+        return str(event["kind"]), max(0, now_ns - int(event.get("time_ns", now_ns)))
     except (ValueError, KeyError, TypeError):  # cut off by a kill
         return "", 0

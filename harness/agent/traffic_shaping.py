@@ -27,7 +27,7 @@ BACKLOG_MS = 1000.0
 """The longest time that a packet waits for the rate."""
 
 NOTICEABLE_NS = 100_000
-"""A packet that waits less than this does not count as delayed: reading and releasing it takes about as long."""
+"""A shorter wait does not count as a delay, because reading and releasing a packet takes about as long."""
 
 _NS_PER_MS = 1_000_000
 
@@ -57,7 +57,7 @@ class Traffic:
             raise ValueError(f"jitter_ms {self.jitter_ms}: must not exceed delay_ms ({self.delay_ms})")
 
 
-class Fate(NamedTuple):
+class PacketSchedule(NamedTuple):
     """When each copy of a packet leaves: none if it is dropped, two if it is duplicated."""
 
     releases_ns: tuple[int, ...]
@@ -66,7 +66,7 @@ class Fate(NamedTuple):
 
 
 class Scheduler:
-    """Decides the fate of packets in one direction of a link, depending only on its arguments."""
+    """Schedules the packets in one direction of a link. The result depends only on the arguments."""
 
     def __init__(self, traffic: Traffic, random: Random) -> None:
         self._random = random
@@ -79,20 +79,20 @@ class Scheduler:
         self._idle_from_ns = 0
         self._latest_release_ns = 0
 
-    def decide(self, now_ns: int, size: int) -> Fate:
-        """Return the fate of a packet of `size` bytes that arrives now. Time must not go backwards between calls."""
+    def decide(self, now_ns: int, size: int) -> PacketSchedule:
+        """Schedule a packet of `size` bytes that arrives now. Time must not go backwards between calls."""
         lost, duplicated, reordered, spread = (self._random.random() for _ in range(4))
         if lost < self._loss or (sent_ns := self._serialise(now_ns, size)) is None:
-            return Fate((), overtakes=False)
+            return PacketSchedule((), overtakes=False)
         release_ns = sent_ns
         if reordered >= self._reorder:
             release_ns += self._delay_ns + round(self._jitter_ns * (2 * spread - 1))
         overtakes = release_ns < self._latest_release_ns
         self._latest_release_ns = max(self._latest_release_ns, release_ns)
-        return Fate((release_ns,) * (2 if duplicated < self._duplicate else 1), overtakes)
+        return PacketSchedule((release_ns,) * (2 if duplicated < self._duplicate else 1), overtakes)
 
     def _serialise(self, now_ns: int, size: int) -> int | None:
-        """Return when its last bit is sent, after all earlier packets; None if the backlog is too long."""
+        """Return when the packet's last bit is sent, after all earlier packets; None if the backlog is too long."""
         begin_ns = max(now_ns, self._idle_from_ns)
         if begin_ns - now_ns > BACKLOG_MS * _NS_PER_MS:
             return None

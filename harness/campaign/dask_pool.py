@@ -26,7 +26,7 @@ from splitbrain.harness.campaign.retention import RESULT_FILES
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.catalogue.row_builder import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.catalogue.run_files import Assignment
-from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.run import check_state
@@ -129,7 +129,7 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
 def run_remotely(assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
     remove_abandoned(_SCRATCH_PREFIX)
-    scratch = Scratch(_SCRATCH_PREFIX)
+    scratch = ScratchDirectory(_SCRATCH_PREFIX)
     try:
         return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all_files))
     finally:

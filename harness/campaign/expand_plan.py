@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.campaign.plan import NONE, Plan
 from splitbrain.harness.catalogue.cells import Cell, Job
-from splitbrain.harness.environments.existing_hosts import EXISTING
+from splitbrain.harness.environments.existing_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS
 
 _SEED_BITS = 31
@@ -32,7 +32,10 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     }
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
         options["rate"] = plan.sim_rate
-    return Cell(**{**options, "nodes": None if env in EXISTING else values["nodes"]}, time_limit=plan.time_limit_s)
+    return Cell(
+        **{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]},
+        time_limit=plan.time_limit_s,
+    )
 
 
 def expand_seeds(plan: Plan, random: Random) -> list[int]:

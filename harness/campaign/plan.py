@@ -27,7 +27,7 @@ from pydantic import (
 from pydantic_core.core_schema import CoreSchema, no_info_after_validator_function
 
 from splitbrain.harness.campaign.thresholds import parse_threshold
-from splitbrain.harness.environments.existing_hosts import EXISTING
+from splitbrain.harness.environments.existing_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import MIXED_RATES, MOST_SECONDS, OPTIONS, Option, Options, either, number_or_word
@@ -292,7 +292,7 @@ class Plan(_StrictModel):
     @model_validator(mode="after")
     def _validate_hosts(self) -> Plan:
         if self.uses_existing_hosts != (self.hosts is not None):
-            unused = f"only {either(EXISTING)} has machines; omit it"
+            unused = f"only {either(EXISTING_HOST_ENVIRONMENTS)} has machines; omit it"
             problem = unused if self.hosts else f"missing; for example hosts = {EXAMPLE!r}"
             raise ValueError(f"hosts: {problem}, or choose other environments")
         return self
@@ -328,7 +328,7 @@ class Plan(_StrictModel):
     @property
     def uses_existing_hosts(self) -> bool:
         """Whether any runs use existing hosts (`ssh` or `attach`)."""
-        return any(env in EXISTING for env in self.axes.env)
+        return any(env in EXISTING_HOST_ENVIRONMENTS for env in self.axes.env)
 
     @property
     def parallelism(self) -> int:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from splitbrain.harness.agent.process import state_of
+from splitbrain.harness.agent.process import read_process_state
 
 FORK_SERVER_COMMAND = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.forkserver")
 _POLL_S = 0.01
@@ -68,7 +68,7 @@ class RunProcess:
         `os.pidfd_open`.
         """
         deadline = time.monotonic() + seconds
-        while (state := state_of(self.pid)) is not None and state.is_alive:
+        while (state := read_process_state(self.pid)) is not None and state.is_alive:
             if time.monotonic() >= deadline:
                 return False
             time.sleep(_POLL_S)

@@ -25,7 +25,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.gate_options import GateOptions, Judge, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
-from splitbrain.harness.undo_log import left_in
+from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.audit import Summary
@@ -273,7 +273,7 @@ def _conduct(
             if isinstance(end, EnvironmentFailure) and not any(campaign.runs()):
                 raise
             progress.say(f"to resume: {definition.resume_command(campaign.path)}")
-            if isinstance(end, KeyboardInterrupt) and (runs := left_in(campaign.path)):
+            if isinstance(end, KeyboardInterrupt) and (runs := find_uncleaned_runs(campaign.path)):
                 raise Interrupted(f"some processes may still be running: {HEAL_HINT} of {', '.join(runs)}") from None
             raise
     return summary

@@ -24,7 +24,7 @@ from splitbrain.harness.commands.console.arguments import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
-from splitbrain.harness.environments.docker.containers import labels
+from splitbrain.harness.environments.docker.containers import run_labels
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.errors import EnvironmentFailure
@@ -35,12 +35,12 @@ if TYPE_CHECKING:
 
 _TIMEOUT_S = 10.0
 _PIPED_WIDTH = 120
-_NODE_DISK_BYTES = 2 << 30
-_DEBIAN = "apt-get install"
+_MIN_FREE_DISK_BYTES = 2 << 30
+_APT_INSTALL = "apt-get install"
 
 
 class Missing(Exception):  # noqa: N818 - a finding, not an error
-    """What a check looked for is missing; the message says what was found instead, `remedy` what else to do first."""
+    """A requirement is not met. The message says what was found instead; `remedy` overrides the default advice."""
 
     def __init__(self, found: str, remedy: str = "") -> None:
         super().__init__(found)
@@ -75,22 +75,24 @@ def doctor_command(
 
     Always exits with 0, because the simulator needs nothing.
     """
-    findings = [_find(check) for check in CHECKS]
+    findings = [_diagnose(check) for check in CHECKS]
     reasons = {name: choose_environment.why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
     if as_json:
         Terminal(as_json).document({"environments": reasons, "checks": findings})
         return
     terminal = Terminal()
-    rows = [("yes" if one.present else "no", one.name, one.found, one.needed_for) for one in findings]
+    rows = [
+        ("yes" if finding.present else "no", finding.name, finding.found, finding.needed_for) for finding in findings
+    ]
     titles = ("", "what", "found", "needed for")
     terminal.table(titles, rows, colours={"yes": "green", "no": "yellow"}, piped_width=_PIPED_WIDTH)
     terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
     terminal.lines(f"{name}: {f'no: {reason}' if reason else 'yes'}" for name, reason in reasons.items())
-    taken, _ = choose_environment.choose("auto")
-    terminal.lines([f"splitbrain run --env auto uses {taken}"])
+    selected, _ = choose_environment.choose("auto")
+    terminal.lines([f"splitbrain run --env auto uses {selected}"])
 
 
-def _find(check: Requirement) -> Diagnosis:
+def _diagnose(check: Requirement) -> Diagnosis:
     try:
         return Diagnosis(check.name, True, check.probe(), check.needed_for, "")
     except (Missing, EnvironmentFailure, OSError, subprocess.TimeoutExpired) as reason:
@@ -101,152 +103,171 @@ def _find(check: Requirement) -> Diagnosis:
 # -- probes
 
 
-def _python() -> str:
+def _python_version() -> str:
     return platform.python_version()
 
 
-def _package(name: str) -> str:
+def _package_version(name: str) -> str:
     try:
         return version(name)
     except PackageNotFoundError as error:
         raise Missing("not installed") from error
 
 
-def _program(name: str, *question: str) -> str:
-    """Return where the program is, or what it prints when asked."""
-    found = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
-    if found is None:
+def _probe_program(name: str, *arguments: str) -> str:
+    """Return the path of the program or, given arguments, the first line that it prints. Raises `Missing`."""
+    path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    if path is None:
         raise Missing("not installed")
-    return _output(found, *question) if question else found
+    return _first_output_line(path, *arguments) if arguments else path
 
 
-def _output(*command: str) -> str:
+def _first_output_line(*command: str) -> str:
     """Return the first line that the command prints. Raises `Missing` if it fails."""
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
-    lines = (ran.stdout.strip() or ran.stderr.strip()).splitlines() or [""]
-    if ran.returncode != 0:
-        raise Missing(lines[-1] or f"exit status {ran.returncode}")
+    result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
+    lines = (result.stdout.strip() or result.stderr.strip()).splitlines() or [""]
+    if result.returncode != 0:
+        raise Missing(lines[-1] or f"exit status {result.returncode}")
     return lines[0]
 
 
-def _user_namespaces() -> str:
-    _program("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "true")
+def _probe_user_namespaces() -> str:
+    _probe_program("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "true")
     return "allowed" if os.geteuid() else "allowed (checked as root)"
 
 
-_PRIVATE = ("--user", "--map-root-user", "--net")
+_PRIVATE_NETWORK_FLAGS = ("--user", "--map-root-user", "--net")
 
-LOSS = ("-s", "192.0.2.1", "-m", "statistic", "--mode", "random", "--probability", "0.5", "-j", "DROP")
-QUEUE = ("-s", "192.0.2.1", "-j", "NFQUEUE", "--queue-num", "1", "--queue-bypass")
-COPY = ("-s", "192.0.2.1", "-j", "TEE", "--gateway", "127.0.0.1")
+LOSS_RULE = ("-s", "192.0.2.1", "-m", "statistic", "--mode", "random", "--probability", "0.5", "-j", "DROP")
+QUEUE_RULE = ("-s", "192.0.2.1", "-j", "NFQUEUE", "--queue-num", "1", "--queue-bypass")
+COPY_RULE = ("-s", "192.0.2.1", "-j", "TEE", "--gateway", "127.0.0.1")
 
 
-def _accepts(rule: tuple[str, ...]) -> str:
+def _probe_iptables_rule(rule: tuple[str, ...]) -> str:
     """Check in a temporary namespace that the kernel supports the rule."""
-    iptables = _program("iptables")
+    iptables = _probe_program("iptables")
     lock = "XTABLES_LOCKFILE=/dev/null"
-    _program("unshare", *_PRIVATE, "env", lock, iptables, "-w", "-A", "INPUT", *rule)
+    _probe_program("unshare", *_PRIVATE_NETWORK_FLAGS, "env", lock, iptables, "-w", "-A", "INPUT", *rule)
     return "supported by the kernel"
 
 
-def _faketime() -> str:
-    found = find_library()
-    if not found:
+def _probe_faketime() -> str:
+    path = find_library()
+    if not path:
         raise Missing("not installed")
-    return str(found)
+    return str(path)
 
 
-def _debootstrap() -> str:
-    found = _program("debootstrap")
+def _probe_debootstrap() -> str:
+    path = _probe_program("debootstrap")
     if os.geteuid() != 0:
-        raise Missing(f"{found}, but it needs root")
-    return found
+        raise Missing(f"{path}, but it needs root")
+    return path
 
 
-def _fuse() -> str:
+def _probe_fuse() -> str:
     if not Path("/dev/fuse").exists():
         raise Missing("no /dev/fuse")
     return "/dev/fuse"
 
 
-def _disk() -> str:
+def _probe_free_disk() -> str:
     free = shutil.disk_usage("/var/tmp").free
-    if free < _NODE_DISK_BYTES:
+    if free < _MIN_FREE_DISK_BYTES:
         raise Missing(f"{free / 1e9:.1f} GB")
     return f"{free / 1e9:.1f} GB"
 
 
 @cache
-def _engine() -> DockerEngine:
-    """Return the engine. Raises `Missing` if it does not answer, or if the package that would ask it is missing."""
+def _require_engine() -> DockerEngine:
+    """Return the Docker engine. Raises `Missing` if it does not respond, or if the Docker SDK is not installed."""
     try:
         import_module("docker.errors")  # a folder `docker` can be imported as well, but has no such module
     except ImportError as error:
         raise Missing("unknown without the Docker SDK", "install the Docker SDK first") from error
-    if engine.unavailable() is not None:
+    if engine.why_unavailable() is not None:
         raise Missing("none answers")
     return DockerEngine()
 
 
-def _ask(what: str, work: Callable[[DockerClient], str]) -> str:
-    return asyncio.run(_engine().call(what, work, _TIMEOUT_S))
+def _query_engine(description: str, work: Callable[[DockerClient], str]) -> str:
+    return asyncio.run(_require_engine().call(description, work, _TIMEOUT_S))
 
 
 def _engine_version() -> str:
     def ask(client: DockerClient) -> str:
-        answer = client.version()
-        return f"engine {answer['Version']}, API {answer['ApiVersion']}"
+        reply = client.version()
+        return f"engine {reply['Version']}, API {reply['ApiVersion']}"
 
-    return _ask("ask for its version", ask)
+    return _query_engine("ask for its version", ask)
 
 
-def _image(client: DockerClient) -> str:
+def _find_node_image(client: DockerClient) -> str:
     """Return the name of the node image."""
     for image in client.images.list(name=NODE_IMAGE):
         return str(image.tags[0])
     raise Missing("not built yet")
 
 
-def _net_admin() -> str:
+def _probe_net_admin() -> str:
     def ask(client: DockerClient) -> str:
         client.containers.run(
-            _image(client),
+            _find_node_image(client),
             ["iptables", "-w", "-S"],
             remove=True,
             cap_drop=["ALL"],
             cap_add=["NET_ADMIN"],
             network_mode="none",
-            labels=labels(f"splitbrain-doctor-{os.getpid()}"),
+            labels=run_labels(f"splitbrain-doctor-{os.getpid()}"),
         )
         return "iptables works in a container"
 
-    return _ask("run iptables in a container", ask)
+    return _query_engine("run iptables in a container", ask)
 
 
 CHECKS = (
-    Requirement("Python", "everything", "install Python 3.11 or newer", _python),
-    Requirement("Docker SDK", "--env docker", "pip install docker", partial(_package, "docker")),
-    Requirement("Docker Engine", "--env docker", f"start one, or {_DEBIAN} docker.io", _engine_version),
-    Requirement("node image", "--env docker", "the first run builds it", lambda: _ask("list images", _image)),
-    Requirement("NET_ADMIN in containers", "partitions with --env docker", "checked once the image exists", _net_admin),
-    Requirement("user namespaces", "--env local", "allow them to this user, or run as root", _user_namespaces),
+    Requirement("Python", "everything", "install Python 3.11 or newer", _python_version),
+    Requirement("Docker SDK", "--env docker", "pip install docker", partial(_package_version, "docker")),
+    Requirement("Docker Engine", "--env docker", f"start one, or {_APT_INSTALL} docker.io", _engine_version),
     Requirement(
-        "iptables", "partitions with --env local", f"{_DEBIAN} iptables", partial(_program, "iptables", "--version")
+        "node image", "--env docker", "the first run builds it", lambda: _query_engine("list images", _find_node_image)
     ),
-    Requirement("debootstrap", "a base image where no registry answers", f"{_DEBIAN} debootstrap", _debootstrap),
-    Requirement("libfaketime", "--clock libfaketime with --env local", f"{_DEBIAN} libfaketime", _faketime),
-    Requirement("packet loss", "--nemesis packets:loss", "a kernel with xt_statistic", partial(_accepts, LOSS)),
     Requirement(
-        "packet queue", "--nemesis packets:delay, reorder, rate", "a kernel with xt_NFQUEUE", partial(_accepts, QUEUE)
+        "NET_ADMIN in containers", "partitions with --env docker", "checked once the image exists", _probe_net_admin
     ),
-    Requirement("packet copies", "--nemesis packets:duplicate", "a kernel with xt_TEE", partial(_accepts, COPY)),
-    Requirement("FUSE", "LazyFS, for faulty disks of other systems", "a kernel with FUSE", _fuse),
-    Requirement("LazyFS", "faulty disks of other systems", "build it from source", partial(_program, "lazyfs")),
+    Requirement("user namespaces", "--env local", "allow them to this user, or run as root", _probe_user_namespaces),
     Requirement(
-        "ssh", "the agent and configuration for --env ssh", f"{_DEBIAN} openssh-client", partial(_program, "ssh", "-V")
+        "iptables",
+        "partitions with --env local",
+        f"{_APT_INSTALL} iptables",
+        partial(_probe_program, "iptables", "--version"),
     ),
-    Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _disk),
-    Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_package, "kazoo")),
-    Requirement("nats-py", "--system nats", "pip install nats-py", partial(_package, "nats-py")),
-    Requirement("numba", "fast checking of long histories", "pip install numba", partial(_package, "numba")),
+    Requirement(
+        "debootstrap", "a base image where no registry answers", f"{_APT_INSTALL} debootstrap", _probe_debootstrap
+    ),
+    Requirement("libfaketime", "--clock libfaketime with --env local", f"{_APT_INSTALL} libfaketime", _probe_faketime),
+    Requirement(
+        "packet loss", "--nemesis packets:loss", "a kernel with xt_statistic", partial(_probe_iptables_rule, LOSS_RULE)
+    ),
+    Requirement(
+        "packet queue",
+        "--nemesis packets:delay, reorder, rate",
+        "a kernel with xt_NFQUEUE",
+        partial(_probe_iptables_rule, QUEUE_RULE),
+    ),
+    Requirement(
+        "packet copies", "--nemesis packets:duplicate", "a kernel with xt_TEE", partial(_probe_iptables_rule, COPY_RULE)
+    ),
+    Requirement("FUSE", "LazyFS, for faulty disks of other systems", "a kernel with FUSE", _probe_fuse),
+    Requirement("LazyFS", "faulty disks of other systems", "build it from source", partial(_probe_program, "lazyfs")),
+    Requirement(
+        "ssh",
+        "the agent and configuration for --env ssh",
+        f"{_APT_INSTALL} openssh-client",
+        partial(_probe_program, "ssh", "-V"),
+    ),
+    Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _probe_free_disk),
+    Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_package_version, "kazoo")),
+    Requirement("nats-py", "--system nats", "pip install nats-py", partial(_package_version, "nats-py")),
+    Requirement("numba", "fast checking of long histories", "pip install numba", partial(_package_version, "numba")),
 )

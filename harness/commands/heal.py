@@ -12,7 +12,7 @@ from splitbrain.harness.heal import heal, heal_unrecorded
 def heal_command() -> None:
     """Undo the faults and remove the resources of runs whose harness was killed. Touches nothing else.
 
-    Exits with 0 if nothing is left, 2 if something could not be reached; the next run tries again by itself.
+    Exits with 0 if nothing is left, or 2 if something could not be reached; the next run then retries automatically.
     """
     terminal, lines = Terminal(), list[str]()
 

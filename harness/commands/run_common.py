@@ -27,13 +27,13 @@ from splitbrain.harness.undo_log import state_directory
 
 def clean_up_dead_runs(terminal: Terminal) -> None:
     """Clean up after harnesses that were killed. Inside a namespace, the parent process has already done so."""
-    if not namespace.inside():
+    if not namespace.is_inside():
         heal(terminal.say)
 
 
 def enter_namespace(environment: str) -> None:
     """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
-    if environment == "local" and not namespace.inside():
+    if environment == "local" and not namespace.is_inside():
         command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
         # In the namespace this user is root, whose home may differ.
         os.environ["SPLITBRAIN_STATE"] = str(state_directory())

@@ -1,4 +1,4 @@
-"""Where nodes run: the environments, by name."""
+"""The registry of environments, which provide the machines on which nodes run."""
 
 from __future__ import annotations
 
@@ -19,4 +19,4 @@ ENVIRONMENTS: Registry[type[Environment]] = Registry(
     }
 )
 AUTO = "auto"
-"""Stands for the most realistic environment that this machine can run."""
+"""Selects the most realistic environment that this machine supports."""

@@ -1,17 +1,18 @@
-"""Contracts of an environment: where the nodes of a test run, and how they are broken.
+"""The interfaces of an environment, which runs the nodes of a test and injects faults into them.
 
-    Runtime       time and tasks            the driver, and whatever waits
+    interface     provides                  used by
+    Runtime       time and tasks            the driver, and all code that waits
     Connections   requests to nodes         clients
-    FaultActions  breaking and repairing    faults
+    FaultActions  fault injection, repair   faults
     Machines      setup, teardown, logs     the runner
 
-The last three include the runtime, because nobody talks to a node without waiting for it. Code takes the smallest
-contract that it needs; only the runner, which hands them on, takes an `Environment`.
+The last three extend `Runtime`, because any interaction with a node involves waiting. Code takes the smallest interface
+that it needs; only the runner, which passes them on, takes an `Environment`.
 
-Driver, clients and faults are plain coroutines that wait only on what a `Runtime` hands out. So the same code runs on
-asyncio against real nodes and on virtual time against simulated ones, as httpcore does it in `_backends/base.py`.
+The driver, clients and faults are plain coroutines that await only what a `Runtime` provides. So the same code runs on
+asyncio against real nodes and on virtual time against simulated ones, like httpcore with its `_backends/base.py`.
 
-The suite in tests/conformance runs on every implementation.
+The suite in tests/conformance runs against every implementation.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import Ending, Listener, Measurement
+from splitbrain.harness.agent.measurements import Listener, Measurement, ProcessExit
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.fault_settings import Capability as Capability
@@ -48,24 +49,24 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 
 class NodeObservation(msgspec.Struct, frozen=True):
-    """What can be seen of a node from outside, without asking its service."""
+    """The state of a node as seen from outside, without sending a request to its service."""
 
     pid: int | None = None
     """None if the process is not running. In the simulator, the number of its starts."""
     paused: bool = False
-    """Whether all of its processes are stopped, and all that listen on its port (`PortUse`)."""
+    """Whether all of its processes are stopped, including all that listen on its port (`PortUse`)."""
     caught: Mapping[PacketFilter, int] = {}
-    """The packet filters in force, each with the number of packets that it has dropped or queued, without probes."""
+    """The active packet filters, each with the number of packets that it has dropped or queued, excluding probes."""
     probes: int = 0
-    """How many probes (`FaultActions.heard`) a partition has dropped here."""
+    """How many probes (`FaultActions.probe_links`) a partition has dropped at this node."""
     measured: tuple[Measurement, ...] = ()
-    """Evidence that only one kind of fault looks for."""
+    """Evidence that is specific to one kind of fault."""
     member: str = ""
-    """The name of the member that the node has data for."""
+    """The name of the cluster member whose data the node holds."""
 
     def get(self, kind: type[M]) -> M:
         """Return the measurement of that kind; its default value if none was taken."""
-        return next((found for found in self.measured if isinstance(found, kind)), kind())
+        return next((measurement for measurement in self.measured if isinstance(measurement, kind)), kind())
 
 
 class ConnectFailed(Exception):  # noqa: N818
@@ -95,9 +96,9 @@ class Future(Protocol[T_contra]):
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """What this machine's clocks showed at time 0 of a history, to find the times of logs and traces in it.
+    """This machine's clock readings at time 0 of a history, used to convert the timestamps of logs and traces.
 
-    `clock` names the monotonic one; it is the boot of the machine, since another boot has another clock.
+    `clock` identifies the monotonic clock by the machine's boot id, since that clock restarts at each boot.
     """
 
     clock: str
@@ -141,9 +142,9 @@ class Runtime(ABC):
         """Wait for that long in this runtime's time."""
 
     async def on_all(self, nodes: Sequence[K], action: Callable[[K], Awaitable[T]]) -> dict[K, T]:
-        """Return what `action` returned for each node, or whatever is given, run on all of them concurrently.
+        """Run `action` concurrently on all nodes (or other keys), and return the result for each.
 
-        Raises the first `EnvironmentFailure` after all of them have finished.
+        Raises the first `EnvironmentFailure` after all actions have finished.
         """
         outcomes: dict[K, T] = {}
         failures: list[EnvironmentFailure] = []
@@ -167,7 +168,7 @@ class Runtime(ABC):
 
 
 class Connections(Runtime):
-    """The way from a client to the nodes."""
+    """Opens connections from clients to nodes."""
 
     nodes: tuple[Node, ...]
 
@@ -181,41 +182,43 @@ class Connections(Runtime):
 
 
 class MemberActions(Protocol):
-    """What can be done to the members of a cluster. A majority of them must work for it."""
+    """Membership changes of a cluster. They need a working majority."""
 
     failure: EnvironmentFailure | None
-    """What a machine had wrong at the last attempt to change them."""
+    """The environment failure, if any, that interrupted the last attempt to change the membership."""
 
     def change(self, *steps: Collection[Node]) -> None:
-        """Have the cluster consist of these nodes, step after step, whatever was requested before.
+        """Change the membership to each set of nodes in turn, replacing any earlier request.
 
-        Nodes that leave are wiped, and new members are started at those that come back. Returns at once, since it may
-        take until a majority works.
+        Nodes that leave are wiped, and nodes that rejoin start as new members. Returns immediately, because the change
+        may have to wait for a working majority.
         """
 
     async def end(self, node: Node) -> None:
-        """End the member at a node for good, with its data, although the cluster still counts on it."""
+        """Permanently kill the node's member and delete its data, but leave it in the cluster's configuration."""
 
     def is_vacant(self, node: Node) -> bool:
-        """Return whether the node's member has ended, and no new one is to run there yet."""
+        """Return whether the node's member has been destroyed and has no replacement yet."""
 
     async def transfer(self, node: Node) -> bool:
         """Ask the leader to hand over to the node, and return whether it agreed."""
 
 
 class FaultActions(Runtime):
-    """What can be done to nodes, and undone. Every action may be repeated, and raises `EnvironmentFailure`."""
+    """The primitives that inject and undo faults. Every action is idempotent, and may raise `EnvironmentFailure`."""
 
     nodes: tuple[Node, ...]
     capabilities: frozenset[Capability]
-    """What can be injected here. Complete after `Machines.setup`, which removes what this machine lacks."""
+    """The faults that can be injected. Final after `Machines.setup`, which removes those that the machines lack."""
 
-    async def obstacles(self) -> Mapping[Capability, str]:
-        """Return what turns out to be impossible with the nodes as they run, each with the reason."""
+    async def find_obstacles(self) -> Mapping[Capability, str]:
+        """Return the capabilities that do not work with the running nodes, each with the reason."""
         return {}
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
-        """From now on, report trace records of these kinds and no others: the node, the kind and the time."""
+        """Call `notify(node, kind, time_ns)` for each new trace event of these kinds. Replaces the previous
+        subscription.
+        """
 
     # -- processes
 
@@ -225,7 +228,7 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def stop(self, node: Node) -> None:
-        """Shut the node down in an orderly way and wait until it has exited."""
+        """Shut the node down gracefully and wait until it has exited."""
 
     @abstractmethod
     async def kill(self, node: Node) -> bool:
@@ -241,15 +244,15 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def slow(self, node: Node, share: float) -> None:
-        """Stop the node for that share of every 100 ms; 0 lifts it."""
+        """Stop the node for this fraction of every 100 ms; 0 removes the fault."""
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
-        """Limit the CPU time of the node's machine to `quota_ms` in every 100 ms; 0 lifts it."""
+        """Limit the CPU time of the node's machine to `quota_ms` in every 100 ms; 0 removes the limit."""
         raise EnvironmentFailure(f"{node}: CPU quotas are not supported here")
 
     @abstractmethod
     async def consume_memory(self, node: Node, megabytes: int) -> None:
-        """Take that much of the memory of the node's machine; 0 gives it back."""
+        """Allocate this much memory on the node's machine; 0 releases it."""
 
     # -- network
 
@@ -258,31 +261,31 @@ class FaultActions(Runtime):
         """Drop packets along `grudge`, which replaces the previous one."""
 
     async def heal(self) -> None:
-        """Lift the grudge, so that all nodes hear each other."""
+        """Remove the partition, so that all nodes can reach each other."""
         await self.cut({})
 
     async def isolate(self, node: Node | None) -> None:
-        """Drop all packets between the node and its peers, whatever the grudge says; None lifts it."""
+        """Drop all packets between the node and its peers, independently of the grudge; None removes the isolation."""
         raise EnvironmentFailure(f"{node}: cannot be isolated here")
 
     async def replay(self, node: Node, within_s: float) -> bool:
-        """Have old packets of peers and clients arrive at the node again. Return whether there are any."""
+        """Redeliver old packets from peers and clients to the node. Return whether there were any to redeliver."""
         raise EnvironmentFailure(f"{node}: packets cannot be replayed here")
 
     @abstractmethod
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
-        """Let these nodes, and no others, drop what does not come from their peers."""
+        """Make exactly these nodes drop all traffic that does not come from their peers."""
 
     @abstractmethod
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
-        """Shape the packets that these nodes, and no others, receive from their peers."""
+        """Shape the packets that exactly these nodes receive from their peers."""
 
     @abstractmethod
-    async def heard(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
-        """Return those of the pairs that no partition separates now, by sending probes, which are never shaped."""
+    async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
+        """Send probes, which bypass shaping, and return the pairs that no partition separates."""
 
-    async def talking(self) -> frozenset[Pair] | None:
-        """Watch for a moment, and return the pairs between which the system sent a packet; None if nobody can watch."""
+    async def find_active_links(self) -> frozenset[Pair] | None:
+        """Watch traffic briefly, and return the pairs between which the system sent a packet; None if unsupported."""
         return None
 
     # -- clocks and disks
@@ -301,15 +304,15 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def wipe(self, node: Node) -> None:
-        """SIGKILL the node and remove its data. Its next start is the first one of another member of the cluster."""
+        """SIGKILL the node and remove its data. It next starts as a new member of the cluster."""
 
     @abstractmethod
     def member(self, node: Node) -> tuple[str, str]:
-        """Return the name of the member at the node, and its address if it was not among the first members."""
+        """Return the name of the node's member, and its address unless it is a founding member."""
 
 
 class Machines(Runtime):
-    """The machines of a run, from setup to teardown, and what can be learned from them."""
+    """The machines of a run: setup, observation, logs and teardown."""
 
     name: ClassVar[str]
     nodes: tuple[Node, ...]
@@ -318,7 +321,7 @@ class Machines(Runtime):
 
     @classmethod
     @abstractmethod
-    def unavailable(cls) -> str | None:
+    def why_unavailable(cls) -> str | None:
         """Return in one line why this environment cannot be used here; None if it can. Quick, and changes nothing."""
 
     @abstractmethod
@@ -336,37 +339,37 @@ class Machines(Runtime):
         """
 
     @abstractmethod
-    def remains(self) -> Mapping[str, object] | None:
-        """Return, as JSON, what `reclaim` needs if this process dies; None if no ledger is needed."""
+    def cleanup_record(self) -> Mapping[str, object] | None:
+        """Return the JSON that `reclaim` needs if this process dies; None if no undo log is needed."""
 
     @classmethod
-    async def reclaim(cls, remains: Mapping[str, object], say: Callable[[str], None]) -> None:
-        """Remove what a dead run left behind, given its `remains`, and report each removal in one line.
+    async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
+        """Remove the resources of a dead run, given its `cleanup_record`, and report each removal in one line.
 
-        Raises `EnvironmentFailure` if something could not be removed; may then be called again.
+        Raises `EnvironmentFailure` if something could not be removed; the call may then be repeated.
         """
 
     @classmethod
     async def reclaim_unrecorded(cls, say: Callable[[str], None]) -> None:
-        """Remove what dead harnesses left behind without a ledger, and report each removal in one line."""
+        """Remove resources of dead harnesses that have no undo log, and report each removal in one line."""
 
     @abstractmethod
     async def observe(self, node: Node) -> NodeObservation:
-        """Return what can be seen of the node now."""
+        """Return the current externally visible state of the node."""
 
-    async def running(self, node: Node) -> bool:
+    async def is_running(self, node: Node) -> bool:
         """Return whether the node's process exists; a paused one does."""
         return (await self.observe(node)).pid is not None
 
-    async def unattended(self, node: Node) -> Sequence[Listener]:
-        """Return who listens on the node's port although the node's command has ended by itself."""
+    async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
+        """Return the processes that still listen on the node's port after the node's main process has exited."""
         return ()
 
-    async def endings(self, node: Node) -> Sequence[Ending]:
-        """Return how the node's process ended each time that the harness did not end it."""
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        """Return the exits of the node's process that the harness did not cause."""
         return ()
 
-    async def last_words(self, node: Node) -> str | None:
+    async def last_log_line(self, node: Node) -> str | None:
         """Return the last line that the node printed; None if it printed nothing."""
         return None
 
@@ -386,8 +389,8 @@ class Environment(Machines, FaultActions, Connections):
         self.say = say
 
     @property
-    def operator(self) -> Connections:
-        """The way for what is asked of nodes by the harness itself, not by clients."""
+    def admin_connections(self) -> Connections:
+        """Connections for the harness's own requests to nodes, as opposed to those of clients."""
         return self
 
     @property

@@ -1,9 +1,7 @@
-"""Waiting for several things at once, for calls that block, and for programs, always with a deadline.
+"""Asyncio helpers: await several calls, and run blocking functions and subprocesses with a deadline.
 
-Not responsible for what is called, or for translating its exceptions.
-
-The Docker SDK and paramiko block, and some of their reads have no timeout. So each call gets a thread of its own, which
-is a daemon, because a call that hangs must not keep the harness from exiting.
+The Docker SDK and paramiko block, and some of their reads have no timeout. So each call gets its own daemon thread,
+because a hung call must not keep the harness from exiting. Callers translate the exceptions of these libraries.
 """
 
 from __future__ import annotations
@@ -20,11 +18,11 @@ from typing import TypeVar
 from splitbrain.harness.errors import EnvironmentFailure
 
 T = TypeVar("T")
-_CANCELLED_CALL_S = 10.0
+_CANCEL_WAIT_S = 10.0
 _PROGRESS_PERIOD_S = 15
 
 
-async def all_of(calls: Iterable[Awaitable[T]]) -> list[T]:
+async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
     """Return the results of all calls. If any fail, raise the first exception after all of them have finished."""
     results = await asyncio.gather(*calls, return_exceptions=True)
     succeeded = []
@@ -35,19 +33,19 @@ async def all_of(calls: Iterable[Awaitable[T]]) -> list[T]:
     return succeeded
 
 
-async def in_thread(name: str, work: Callable[[], T], deadline_s: float) -> T:
+async def run_in_thread(name: str, work: Callable[[], T], deadline_s: float) -> T:
     """Return what `work` returns, or raise what it raises; TimeoutError after `deadline_s`.
 
     A cancelled caller still waits for `work`: a container created after the teardown would stay for ever.
     """
     future = asyncio.wrap_future(_start_thread(name, work))
-    # asyncio complains about an exception that nobody retrieves, as happens after a timeout.
+    # asyncio complains about an exception that is never retrieved, as happens after a timeout.
     future.add_done_callback(lambda done: done.cancelled() or done.exception())
     try:
         async with asyncio.timeout(deadline_s):
             return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.wait([future], timeout=_CANCELLED_CALL_S)
+        await asyncio.wait([future], timeout=_CANCEL_WAIT_S)
         raise
 
 
@@ -87,14 +85,14 @@ async def run_program(*command: str, deadline_s: float, stdin: str = "") -> str:
     except TimeoutError as error:
         raise EnvironmentFailure(f"{command[0]} did not finish within {deadline_s:.0f} s") from error
     finally:
-        await _end(process)
+        await _kill_process_group(process)
     text = output.decode(errors="replace").strip()
     if process.returncode != 0:
         raise EnvironmentFailure(f"{command[0]} failed: {(text.splitlines() or ['no output'])[-1]}")
     return text
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _kill_process_group(process: asyncio.subprocess.Process) -> None:
     if process.returncode is None:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
@@ -102,7 +100,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 
 @asynccontextmanager
-async def reporting(say: Callable[[str], None], task: str) -> AsyncIterator[None]:
+async def report_progress(say: Callable[[str], None], task: str) -> AsyncIterator[None]:
     """Report the task through `say`, and again every few seconds while the block runs."""
 
     async def repeat() -> None:

@@ -1,4 +1,4 @@
-"""The digest of a run: equal for two runs if everything in them happened alike."""
+"""The digest of a run, which is equal for two runs that behaved identically."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ _DIGITS = 32
 
 
 class Digest:
-    """A rolling digest over lines, in order. 0.2 us per line of a trace.
+    """A running hash of a sequence of lines. It takes 0.2 us per line of a trace.
 
-    The lines are those of the run's files, so nothing that differs between processes, such as the order of a set, gets
-    in unless it got into the files.
+    Only lines of the run's files are hashed, so state that differs between processes, such as the order of a set,
+    affects the digest only if it also affects the files.
     """
 
     def __init__(self) -> None:
-        self._state = sha256()  # processors have instructions for it
+        self._state = sha256()  # hardware-accelerated on most CPUs
         self.add: Callable[[bytes], None] = self._state.update
         """Add a line, including its newline, which keeps sequences of lines distinct."""
 

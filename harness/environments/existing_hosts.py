@@ -10,17 +10,17 @@ from splitbrain.harness.environments.docker import hosts as containers
 from splitbrain.harness.environments.ssh import hosts as machines
 from splitbrain.harness.errors import UsageError
 
-_NODES: Final[Mapping[str, tuple[Callable[[str], tuple[Node, ...]], str]]] = {
-    "attach": (lambda option: tuple(containers.container_hosts(option)), containers.EXAMPLE),
-    "ssh": (lambda option: tuple(host.node for host in machines.ssh_hosts(option)), machines.EXAMPLE),
+_HOST_PARSERS: Final[Mapping[str, tuple[Callable[[str], tuple[Node, ...]], str]]] = {
+    "attach": (lambda option: tuple(containers.parse_container_hosts(option)), containers.EXAMPLE),
+    "ssh": (lambda option: tuple(host.node for host in machines.parse_ssh_hosts(option)), machines.EXAMPLE),
 }
 
-EXISTING: Final = tuple(_NODES)
+EXISTING_HOST_ENVIRONMENTS: Final = tuple(_HOST_PARSERS)
 
 
-def nodes_of(environment: str, hosts: str | None) -> tuple[Node, ...]:
+def parse_node_names(environment: str, hosts: str | None) -> tuple[Node, ...]:
     """Return the names of the nodes in `--hosts`. Raises `UsageError`, which lists all mistakes."""
-    parse, example = _NODES[environment]
+    parse, example = _HOST_PARSERS[environment]
     if hosts is None:
         raise UsageError(f"--env {environment}: name the machines, such as --hosts {example},n2=...")
     return parse(hosts)

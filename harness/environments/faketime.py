@@ -1,4 +1,4 @@
-"""The option `--clock`: who makes clocks faulty, the service itself or libfaketime (`agent.faketime`).
+"""The `--clock` option: whether the service itself or libfaketime (`agent.faketime`) implements clock faults.
 
 libfaketime only shifts clocks: changing the rate would need a faked monotonic clock, on which programs hang.
 """
@@ -11,16 +11,16 @@ from splitbrain.harness.errors import UsageError
 LIBFAKETIME = "libfaketime"
 
 CLOCKS = ("node", LIBFAKETIME)
-"""Who makes clocks faulty: the service itself, in its own node clock, or a library that is loaded into any program."""
+"""The implementations of clock faults: the service's own node clock, or a library that is preloaded into it."""
 
 
-def still_lacking(lacks: frozenset[Capability], clock: str) -> frozenset[Capability]:
-    """Return what is impossible with a system that lacks these, given who makes clocks faulty."""
+def missing_capabilities(lacks: frozenset[Capability], clock: str) -> frozenset[Capability]:
+    """Return the capabilities in `lacks` that are still missing with this implementation of clock faults."""
     return lacks - {Capability.CLOCK} if clock == LIBFAKETIME else lacks
 
 
-def text(setting: ClockSetting) -> str:
-    """Return what the library's file must say. Raises `UsageError` for what the library cannot do."""
+def format_offset(setting: ClockSetting) -> str:
+    """Return the content of libfaketime's file. Raises `UsageError` if the library does not support the setting."""
     if setting.rate != 1 or setting.strobe_ms:
         raise UsageError("libfaketime can shift a clock but not change its rate: use --clock node")
     return f"{setting.offset_ms / 1000:+.3f}"

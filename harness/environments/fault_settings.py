@@ -1,4 +1,4 @@
-"""What can be wrong with a node: the kinds of faults that environments inject, and the settings that they take."""
+"""The kinds of faults that environments can inject, and the settings of clock and disk faults."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Capability(StrEnum):
 
 
 class PacketFilter(StrEnum):
-    """The packet filters that a node may have, by the names under which agents count what they catch."""
+    """The kinds of packet filters. The values are the names under which agents report their counters."""
 
     CUT = "partition"
     CUT_CLIENTS = "clients"
@@ -63,13 +63,13 @@ class DiskSetting(msgspec.Struct, frozen=True):
     full: bool = False
     """Each append fails and writes nothing."""
     volatile: bool = False
-    """What has not been synced is lost with the process, as in a power failure."""
+    """Unsynced data is lost when the process dies, as in a power failure."""
     torn: bool = False
-    """Part of that survives, and the last write may be cut in two."""
+    """Part of the unsynced data survives, and the last write may be incomplete."""
     corrupt: bool = False
     """One bit of what the node reads is wrong."""
     stall_at: int = 0
-    """If not 0, the node gets no further than just before this step of its syncs, counted from now."""
+    """If not 0, the node hangs just before this step of its syncs, counted from now."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.sync_delay_ms < float("inf"):

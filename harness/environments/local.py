@@ -18,10 +18,10 @@ from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.concurrency import all_of, in_thread, run_program
+from splitbrain.harness.environments.concurrency import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.node_networks import NodeNetworks
-from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 
@@ -29,8 +29,8 @@ _PREFIX = "splitbrain-local-"
 _SHARED_MEMORY = "/dev/shm"
 """Nodes with libfaketime get their own, because it leaves files there when a process is killed."""
 _SHARED_MEGABYTES = 64
-_MOUNT_S = 10.0
-_NETWORKS_S = 30.0
+_MOUNT_TIMEOUT_S = 10.0
+_NETWORK_SETUP_TIMEOUT_S = 30.0
 
 
 class LocalEnvironment(AgentEnvironment):
@@ -51,90 +51,92 @@ class LocalEnvironment(AgentEnvironment):
         """Nodes keep their files under `directory`, which stays; by default in a temporary one, which is removed."""
         super().__init__(nodes, say, system, disk_megabytes, clock)
         self._directory = directory
-        self._scratch: Scratch | None = None
+        self._scratch: ScratchDirectory | None = None
         self._disks: list[str] = []
         self._networks: NodeNetworks | None = None
 
     @classmethod
-    def unavailable(cls) -> str | None:
-        return namespace.unavailable()
+    def why_unavailable(cls) -> str | None:
+        return namespace.why_unavailable()
 
     async def setup(self) -> None:
-        if not namespace.inside():
+        if not namespace.is_inside():
             raise UsageError("the local environment only works in its own namespace: start it with namespace.reexecute")
         await self.reclaim_unrecorded(self.say)
-        self._networks = await self._connect_nodes()
-        root = self._root()
+        self._networks = await self._create_networks()
+        root = self._prepare_root()
         for node, address in zip(self.nodes, self._networks.addresses, strict=True):
             self._locations[node] = NodeLocation(node, address, self._system.port, str(root / node), sys.executable)
         self._require_program()
         if self._disk_megabytes is not None:
-            await all_of(self._mount_disk(place.data, self._disk_megabytes) for place in self._locations.values())
-        if self._faketime:
+            await gather_all(
+                self._mount_disk(location.data, self._disk_megabytes) for location in self._locations.values()
+            )
+        if self._uses_faketime:
             await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
-        await self._attach()
-        await all_of(self._prepare(node) for node in self.nodes)
+        await self._connect_agents()
+        await gather_all(self._start_first_time(node) for node in self.nodes)
 
     def _require_program(self) -> None:
-        """Raise `UsageError` if the program of the nodes is not installed, as it is in containers."""
-        places = list(self._locations.values())
-        program = self._system.checked_command(places[0], places)[0]
-        if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{places[0].directory}") is None:
+        """Raise `UsageError` if the nodes' program is not installed. Unlike containers, this machine may lack it."""
+        locations = list(self._locations.values())
+        program = self._system.checked_command(locations[0], locations)[0]
+        if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{locations[0].directory}") is None:
             packages = " ".join(self._system.packages)
             hint = f": install the Debian package {packages}" if packages else ""
             raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
 
-    async def _connect_nodes(self) -> NodeNetworks:
+    async def _create_networks(self) -> NodeNetworks:
         try:
-            return await in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NETWORKS_S)
+            return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NETWORK_SETUP_TIMEOUT_S)
         except OSError as error:
             reason = f"the kernel provides no bridge with {len(self.nodes)} network namespaces ({error.strerror})"
             raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
 
-    def _root(self) -> Path:
+    def _prepare_root(self) -> Path:
         if self._directory is None:
-            self._scratch = Scratch(_PREFIX)
+            self._scratch = ScratchDirectory(_PREFIX)
             return self._scratch.path
         return self._directory.resolve()
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         assert self._networks is not None
-        place = self._locations[node]
-        directory = Path(place.directory)
+        location = self._locations[node]
+        directory = Path(location.directory)
         directory.mkdir(parents=True, exist_ok=True)
-        command = [*self._networks.enter(place.address), *command]
+        command = [*self._networks.command_prefix(location.address), *command]
         return await asyncio.to_thread(PipeChannel, command, directory / "agent.log")
 
     async def _mount_disk(self, data: str, megabytes: int) -> None:
         """Mount a tmpfs, visible only in the namespace; the kernel removes it with the namespace."""
         await asyncio.to_thread(Path(data).mkdir, parents=True, exist_ok=True)
         options = f"size={megabytes}m,mode=0700"
-        await run_program("mount", "-t", "tmpfs", "-o", options, "splitbrain", data, deadline_s=_MOUNT_S)
+        await run_program("mount", "-t", "tmpfs", "-o", options, "splitbrain", data, deadline_s=_MOUNT_TIMEOUT_S)
         self._disks.append(data)
 
     async def _unmount_disks(self) -> None:
         while self._disks:
-            await run_program("umount", self._disks.pop(), deadline_s=_MOUNT_S)
+            await run_program("umount", self._disks.pop(), deadline_s=_MOUNT_TIMEOUT_S)
 
     async def teardown(self) -> bool:
         await self._begin_teardown()
         clean = True
-        for step in (self._end_nodes, self._unmount_disks, self._remove_scratch):
+        for step in (self._clean_up_nodes, self._unmount_disks, self._remove_scratch):
             try:
                 await step()
             except (EnvironmentFailure, OSError) as error:
                 self.say(f"teardown: {error}")
                 clean = False
-        self._detach()
+        self._disconnect_agents()
         if self._networks is not None:
             self._networks.close()
             self._networks = None
         return clean
 
-    async def _leftovers(self) -> str:
+    async def _describe_leftovers(self) -> str:
         return f"its processes end with this one, and {HEAL_HINT}"
 
-    def remains(self) -> Mapping[str, object]:
+    def cleanup_record(self) -> Mapping[str, object]:
         return {}  # the kernel removes the namespace and everything in it
 
     @classmethod
@@ -149,9 +151,9 @@ class LocalEnvironment(AgentEnvironment):
     async def fetch(self, directory: Path) -> None:
         """See `Machines.fetch`. Usually the files have been in the right place from the start."""
         for node in self._links:  # a node without an agent was never started
-            place = self._locations[node]
+            location = self._locations[node]
             (directory / node).mkdir(parents=True, exist_ok=True)
-            for source in (Path(place.directory, name) for name in self._system.logs):
+            for source in (Path(location.directory, name) for name in self._system.logs):
                 try:
                     await asyncio.to_thread(shutil.copyfile, source, directory / node / source.name)
                 except shutil.SameFileError:

@@ -25,7 +25,7 @@ class NodeLocation(msgspec.Struct, frozen=True):
     directory: str
     python: str = "python3"
     member: str = ""
-    """The name of the cluster's member that runs there, if it has taken the place of another one."""
+    """The name of the cluster member that runs there, if it has replaced the original member."""
 
     @property
     def probe_port(self) -> int:

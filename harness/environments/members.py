@@ -1,8 +1,8 @@
-"""The members of a cluster: what they are called, and how one takes the place of another.
+"""The members of a cluster: their names, and how they are replaced.
 
-A node is a place: a machine with an address and files. The member of the cluster that runs there has a name of its own,
-since a member that has lost its data must never come back under its old name. So `n3` is the first member at the node
-n3, and `n3/2` the second.
+A node is a machine with an address and files. The cluster member that runs there has its own name, because a member
+that has lost its data must never rejoin under its old name. So `n3` is the first member on node n3, and `n3/2` the
+second.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import System
 
-_CHANGE_S = 4.0
-_TRANSFER_S = 1.0
-_PAUSE_S = 0.1
+_CHANGE_TIMEOUT_S = 4.0
+_TRANSFER_TIMEOUT_S = 1.0
+_RETRY_DELAY_S = 0.1
 
 
-def node_of(member: str) -> Node:
+def member_node(member: str) -> Node:
     """Return the node at which a member runs."""
     return member.partition("/")[0]
 
 
-def successor(member: str) -> str:
+def next_member_name(member: str) -> str:
     """Return the name of the next member at the same node."""
     node, _, number = member.partition("/")
     return f"{node}/{int(number or 1) + 1}"
@@ -32,8 +32,8 @@ def successor(member: str) -> str:
 class Members:
     """The members of one cluster; see `MemberActions`.
 
-    Changes are carried out in the background. The nemesis must not wait for the majority that they need, because it may
-    be its own partition that has to end first.
+    Changes run in the background. They need a majority, and the nemesis must not wait for it, because the nemesis may
+    first have to heal its own partition.
     """
 
     def __init__(self, environment: Environment, system: System) -> None:
@@ -49,10 +49,11 @@ class Members:
         self._steps = steps
         if not self._is_changing:
             self._is_changing = True
-            self._environment.spawn(self._keep_changing())
+            self._environment.spawn(self._run_steps())
 
     async def end(self, node: Node) -> None:
-        self._vacant.add(node)  # first, or a strike that ends meanwhile would start the old member without its data
+        # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
+        self._vacant.add(node)
         await self._environment.wipe(node)
 
     def is_vacant(self, node: Node) -> bool:
@@ -60,27 +61,27 @@ class Members:
 
     async def transfer(self, node: Node) -> bool:
         name, _ = self._environment.member(node)
-        return await self._system.transfer(self._environment.operator, name, _TRANSFER_S)
+        return await self._system.transfer(self._environment.admin_connections, name, _TRANSFER_TIMEOUT_S)
 
-    async def _keep_changing(self) -> None:
+    async def _run_steps(self) -> None:
         while steps := self._steps:
-            if not await self._change(steps[0]):
-                await self._environment.sleep(_PAUSE_S)
+            if not await self._try_change(steps[0]):
+                await self._environment.sleep(_RETRY_DELAY_S)
             elif self._steps is steps:
                 self._steps = steps[1:]
         self._is_changing = False
 
-    async def _change(self, nodes: Collection[Node]) -> bool:
-        """Return whether the cluster now consists of these nodes."""
+    async def _try_change(self, nodes: Collection[Node]) -> bool:
+        """Make one attempt to change the membership to these nodes, and return whether it succeeded."""
         environment, self.failure = self._environment, None
         try:
             for node in sorted(self._vacant.intersection(nodes)):
                 await environment.start(node)
                 self._vacant.remove(node)
-            self._attempts += 1  # ask another node each time, even one that wrongly believes to lead
+            self._attempts += 1  # start at another node each time: a node may wrongly believe that it is the leader
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
-            if not await self._system.change_members(environment.operator, first, members, _CHANGE_S):
+            if not await self._system.change_members(environment.admin_connections, first, members, _CHANGE_TIMEOUT_S):
                 return False
             for node in sorted(set(environment.nodes).difference(nodes, self._vacant)):
                 await self.end(node)

@@ -1,16 +1,16 @@
-"""A private user, network and process namespace, entered by running a command again inside it.
+"""Re-execute a command inside private user, network and PID namespaces.
 
-Responsible for `reexecute` (outside), the small supervisor that is process 1 (inside), and the pipe between them. It
-imports nothing from this project, because process 1 runs this file as a script.
+This module contains `reexecute` (outside), the small supervisor that is process 1 (inside), and the pipe between them.
+It imports nothing from this project, because process 1 runs this file as a script.
 
     reexecute ── unshare ── supervisor (process 1) ── the command
         └───────── pipe ────────┘
 
-The pipe is the lifeline. Each byte in it is the number of a signal for the command; its end means that `reexecute` has
-died. Process 1 then exits, and the kernel kills everything else in the namespace, so nothing is left behind. Signals go
+Each byte in the pipe is the number of a signal for the command, and end of file means that `reexecute` has died.
+Process 1 then exits and the kernel kills everything else in the namespace, so nothing is left behind. Signals go
 through the pipe because `unshare --fork` blocks SIGINT and SIGTERM.
 
-No root is needed: the caller is mapped to root inside, which is enough for a loopback device and a packet filter.
+Root is not needed: the caller is mapped to root inside, which is enough for a loopback device and a packet filter.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-_MARK = "SPLITBRAIN_NAMESPACE"
+_NAMESPACE_VARIABLE = "SPLITBRAIN_NAMESPACE"
 _UNSHARE = ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc")
-_FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _PROBE_TIMEOUT_S = 5.0
 
 _SIOCGIFFLAGS = 0x8913
@@ -36,23 +36,24 @@ _IFF_UP = 0x1
 _INTERFACE_REQUEST = struct.Struct("16sh14x")  # struct ifreq of <net/if.h>, with its flags
 
 
-def inside() -> bool:
+def is_inside() -> bool:
     """Return whether this process is in a namespace created by `reexecute`.
 
-    The variable contains the namespace's id, so that we never filter a host's packets because it leaked elsewhere.
+    The variable holds the namespace's id, so that a variable that leaked elsewhere cannot make us filter a host's
+    packets.
     """
-    return os.environ.get(_MARK) == _network_namespace()
+    return os.environ.get(_NAMESPACE_VARIABLE) == _network_namespace()
 
 
-def unavailable() -> str | None:
+def why_unavailable() -> str | None:
     """Return in one line why this machine cannot provide such a namespace, with the next step; None if it can."""
-    import shutil  # not at the top: every run asks whether it is `inside`, and needs no more than that
+    import shutil  # imported lazily: every run calls `is_inside`, and most need nothing else
 
-    environment = _environment()
+    environment = _child_environment()
     for program, package in (("unshare", "util-linux"), ("iptables", "iptables")):
         if shutil.which(program, path=environment["PATH"]) is None:
             return f"{program} is not installed: install the package {package}"
-    probe = ["iptables", "-w", "-S"] if inside() else [*_UNSHARE, "iptables", "-w", "-S"]
+    probe = ["iptables", "-w", "-S"] if is_inside() else [*_UNSHARE, "iptables", "-w", "-S"]
     try:
         subprocess.run(probe, env=environment, check=True, capture_output=True, text=True, timeout=_PROBE_TIMEOUT_S)
     except subprocess.CalledProcessError as error:
@@ -73,16 +74,16 @@ def reexecute(argv: Sequence[str]) -> int:
     try:
         # In its own session, or Ctrl-C in a terminal would reach the command twice: directly and forwarded.
         with (
-            _forwarding(write_end),
-            subprocess.Popen(command, env=_environment(), pass_fds=[read_end], start_new_session=True) as unshare,
+            _forward_signals(write_end),
+            subprocess.Popen(command, env=_child_environment(), pass_fds=[read_end], start_new_session=True) as unshare,
         ):
             os.close(read_end)
-            return _shell_code(unshare.wait())
+            return _shell_exit_code(unshare.wait())
     finally:
         os.close(write_end)
 
 
-def _environment() -> Mapping[str, str]:
+def _child_environment() -> Mapping[str, str]:
     """Return our variables, adapted so that an unprivileged user finds iptables and needs no access to its lock file.
 
     No lock is needed, because the tables are private to the namespace.
@@ -92,15 +93,15 @@ def _environment() -> Mapping[str, str]:
 
 
 @contextmanager
-def _forwarding(write_end: int) -> Iterator[None]:
+def _forward_signals(write_end: int) -> Iterator[None]:
     """Write the signals to the pipe instead of handling them."""
 
     def forward(number: int, _frame: object) -> None:
         with suppress(BrokenPipeError):  # the command has just ended
             os.write(write_end, bytes([number]))
 
-    ignored = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # by nohup, which applies to the command as well
-    forwarded = [number for number in _FORWARDED if number is not signal.SIGHUP or not ignored]
+    ignored = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # set by nohup, and inherited by the command
+    forwarded = [number for number in _FORWARDED_SIGNALS if number is not signal.SIGHUP or not ignored]
     previous = {number: signal.signal(number, forward) for number in forwarded}
     try:
         yield
@@ -109,7 +110,7 @@ def _forwarding(write_end: int) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _shell_code(returncode: int) -> int:
+def _shell_exit_code(returncode: int) -> int:
     return 128 - returncode if returncode < 0 else returncode
 
 
@@ -120,34 +121,34 @@ def _network_namespace() -> str:
 # -- inside: process 1
 
 
-def _supervise(lifeline: int, argv: Sequence[str]) -> int:
+def _supervise(signal_pipe: int, argv: Sequence[str]) -> int:
     """Run `argv` and return its exit code. Process 1 also reaps every process that lost its parent."""
-    _raise_loopback()
-    with subprocess.Popen(argv, env={**os.environ, _MARK: _network_namespace()}) as command:
-        threading.Thread(target=_obey, args=(lifeline, command.pid), daemon=True).start()
+    _bring_up_loopback()
+    with subprocess.Popen(argv, env={**os.environ, _NAMESPACE_VARIABLE: _network_namespace()}) as command:
+        threading.Thread(target=_relay_signals, args=(signal_pipe, command.pid), daemon=True).start()
         while True:
             pid, status = os.wait()
             if pid == command.pid:
                 command.returncode = os.waitstatus_to_exitcode(status)
-                return _shell_code(command.returncode)
+                return _shell_exit_code(command.returncode)
 
 
-def _obey(lifeline: int, pid: int) -> None:
+def _relay_signals(signal_pipe: int, pid: int) -> None:
     """Forward each signal in the pipe to `pid`, and end the namespace at the end of the pipe."""
-    while received := os.read(lifeline, 1):
-        with suppress(ProcessLookupError):  # it has just ended, and process 1 is about to
+    while received := os.read(signal_pipe, 1):
+        with suppress(ProcessLookupError):  # the command has just exited, and process 1 will follow
             os.kill(pid, received[0])
     os._exit(128 + signal.SIGKILL)
 
 
-def _raise_loopback() -> None:
+def _bring_up_loopback() -> None:
     """Bring `lo` up, which makes all of 127.0.0.0/8 local."""
-    import socket  # see `unavailable`
+    import socket  # see `why_unavailable`
 
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         request = _INTERFACE_REQUEST.pack(b"lo", 0)
-        _, flags = _INTERFACE_REQUEST.unpack(fcntl.ioctl(any_socket, _SIOCGIFFLAGS, request))
-        fcntl.ioctl(any_socket, _SIOCSIFFLAGS, _INTERFACE_REQUEST.pack(b"lo", flags | _IFF_UP))
+        _, flags = _INTERFACE_REQUEST.unpack(fcntl.ioctl(sock, _SIOCGIFFLAGS, request))
+        fcntl.ioctl(sock, _SIOCSIFFLAGS, _INTERFACE_REQUEST.pack(b"lo", flags | _IFF_UP))
 
 
 if __name__ == "__main__":

@@ -17,11 +17,11 @@ import struct
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 
-from splitbrain.harness.agent.netlink import attribute, error_code, message
+from splitbrain.harness.agent.netlink import encode_attribute, encode_message, parse_error_code
 
 _SUBNET = IPv4Network("10.0.0.0/16")
-_HARNESS = _SUBNET[1]
-_FIRST_NODE = _SUBNET[257]
+_HARNESS_ADDRESS = _SUBNET[1]
+_FIRST_NODE_ADDRESS = _SUBNET[257]
 _BRIDGE = "nodes"
 
 _CLONE_NEWNET = 0x40000000
@@ -48,7 +48,7 @@ _IFA_LOCAL = 2
 _LO = 1  # the index of the only device in a new namespace
 _ETH0 = 2
 _DATAGRAM_BYTES = 8192
-_ANSWER_TIMEOUT_S = 5.0
+_REPLY_TIMEOUT_S = 5.0
 
 
 class NodeNetworks:
@@ -59,40 +59,47 @@ class NodeNetworks:
     """
 
     def __init__(self, count: int) -> None:
-        self.addresses = tuple(str(_FIRST_NODE + number) for number in range(count))
+        self.addresses = tuple(str(_FIRST_NODE_ADDRESS + number) for number in range(count))
         self._namespaces: dict[str, int] = {}  # an open descriptor keeps a namespace while no process is in it
-        self._outside = _route_socket()
+        self._outside = _open_route_socket()
         try:
-            _ask(self._outside, _RTM_NEWLINK, _CREATE, _device(_BRIDGE), _kind("bridge"))
+            _send_request(self._outside, _RTM_NEWLINK, _CREATE, _encode_device(_BRIDGE), _encode_link_info("bridge"))
             bridge = socket.if_nametoindex(_BRIDGE)
-            _ask(self._outside, _RTM_NEWADDR, _CREATE, _address(bridge, str(_HARNESS)))
+            _send_request(self._outside, _RTM_NEWADDR, _CREATE, _encode_address(bridge, str(_HARNESS_ADDRESS)))
             for address in self.addresses:
-                self._join(bridge, address)
+                self._add_namespace(bridge, address)
         except OSError:
             self.close()
             raise
 
-    def _join(self, bridge: int, address: str) -> None:
+    def _add_namespace(self, bridge: int, address: str) -> None:
         """Create a namespace with that address, and connect it to the bridge."""
         _enter_new_namespace()
         namespace = self._namespaces[address] = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        peer = _device("eth0", _ETH0, flags=0) + attribute(_IFLA_NET_NS_FD, _INT.pack(namespace))
-        veth = _kind("veth", attribute(_VETH_INFO_PEER, peer))
-        _ask(self._outside, _RTM_NEWLINK, _CREATE, _device(address), veth, attribute(_IFLA_MASTER, _INT.pack(bridge)))
-        with _route_socket() as inside:
+        peer = _encode_device("eth0", _ETH0, flags=0) + encode_attribute(_IFLA_NET_NS_FD, _INT.pack(namespace))
+        veth = _encode_link_info("veth", encode_attribute(_VETH_INFO_PEER, peer))
+        _send_request(
+            self._outside,
+            _RTM_NEWLINK,
+            _CREATE,
+            _encode_device(address),
+            veth,
+            encode_attribute(_IFLA_MASTER, _INT.pack(bridge)),
+        )
+        with _open_route_socket() as inside:
             for name, index in (("lo", _LO), ("eth0", _ETH0)):
-                _ask(inside, _RTM_NEWLINK, _REQUEST, _device(name, index))
-            _ask(inside, _RTM_NEWADDR, _CREATE, _address(_ETH0, address))
+                _send_request(inside, _RTM_NEWLINK, _REQUEST, _encode_device(name, index))
+            _send_request(inside, _RTM_NEWADDR, _CREATE, _encode_address(_ETH0, address))
 
-    def enter(self, address: str) -> list[str]:
-        """Return the words that run the command after them in the namespace with that address."""
+    def command_prefix(self, address: str) -> list[str]:
+        """Return the command prefix that runs a program in the namespace with this address."""
         return ["nsenter", f"--net=/proc/{os.getpid()}/fd/{self._namespaces[address]}"]
 
     def close(self) -> None:
         """Remove everything. Processes that are left in the namespaces have no network any more."""
         for name in (*self._namespaces, _BRIDGE):
             with suppress(OSError):  # it was not created
-                _ask(self._outside, _RTM_DELLINK, _REQUEST, _device(name))
+                _send_request(self._outside, _RTM_DELLINK, _REQUEST, _encode_device(name))
         self._outside.close()
         while self._namespaces:
             os.close(self._namespaces.popitem()[1])
@@ -106,36 +113,38 @@ def _enter_new_namespace() -> None:
         raise OSError(code, os.strerror(code))
 
 
-def _route_socket() -> socket.socket:
+def _open_route_socket() -> socket.socket:
     """Return a socket for requests to the network namespace of the calling thread."""
-    made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
-    made.settimeout(_ANSWER_TIMEOUT_S)
-    return made
+    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    sock.settimeout(_REPLY_TIMEOUT_S)
+    return sock
 
 
-def _ask(route: socket.socket, kind: int, flags: int, *body: bytes) -> None:
+def _send_request(route: socket.socket, kind: int, flags: int, *body: bytes) -> None:
     """Send the request, and raise OSError if the kernel refuses it."""
-    route.sendto(message(kind, flags, *body), (0, 0))
-    if code := error_code(route.recv(_DATAGRAM_BYTES)):
+    route.sendto(encode_message(kind, flags, *body), (0, 0))
+    if code := parse_error_code(route.recv(_DATAGRAM_BYTES)):
         raise OSError(code, os.strerror(code))
 
 
-def _device(name: str, index: int = 0, flags: int = _IFF_UP) -> bytes:
-    """Return a device, by default one that is up. Without an index, the kernel finds it by name, or chooses one."""
-    return _IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, flags, _IFF_UP) + _text(_IFLA_IFNAME, name)
+def _encode_device(name: str, index: int = 0, flags: int = _IFF_UP) -> bytes:
+    """Encode a device, by default one that is up. Without an index, the kernel finds it by name or assigns an index."""
+    return _IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, flags, _IFF_UP) + _encode_string(_IFLA_IFNAME, name)
 
 
-def _kind(name: str, data: bytes = b"") -> bytes:
-    """Return the kind of a new device, with its own attributes."""
-    return attribute(_IFLA_LINKINFO, _text(_IFLA_INFO_KIND, name) + attribute(_IFLA_INFO_DATA, data))
+def _encode_link_info(name: str, data: bytes = b"") -> bytes:
+    """Encode the type of a new device, with its type-specific attributes."""
+    return encode_attribute(
+        _IFLA_LINKINFO, _encode_string(_IFLA_INFO_KIND, name) + encode_attribute(_IFLA_INFO_DATA, data)
+    )
 
 
-def _address(index: int, address: str) -> bytes:
-    """Return the address of a device."""
+def _encode_address(index: int, address: str) -> bytes:
+    """Encode the assignment of an address to the device with this index."""
     packed = IPv4Address(address).packed
-    ours = _IFADDRMSG.pack(socket.AF_INET, _SUBNET.prefixlen, 0, 0, index)
-    return ours + attribute(_IFA_LOCAL, packed) + attribute(_IFA_ADDRESS, packed)
+    header = _IFADDRMSG.pack(socket.AF_INET, _SUBNET.prefixlen, 0, 0, index)
+    return header + encode_attribute(_IFA_LOCAL, packed) + encode_attribute(_IFA_ADDRESS, packed)
 
 
-def _text(kind: int, text: str) -> bytes:
-    return attribute(kind, text.encode() + b"\0")
+def _encode_string(kind: int, text: str) -> bytes:
+    return encode_attribute(kind, text.encode() + b"\0")

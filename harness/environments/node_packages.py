@@ -18,7 +18,7 @@ from pathlib import Path
 from splitbrain.harness.environments.concurrency import run_program
 from splitbrain.harness.errors import UsageError
 
-_ON_NODES = ("raft_impl", "harness/agent")
+_NODE_PACKAGES = ("raft_impl", "harness/agent")
 _LIBRARY = "msgspec"
 _DOWNLOAD_DEADLINE_S = 120.0
 
@@ -27,41 +27,42 @@ def node_sources() -> Mapping[str, bytes]:
     """Return the source files of raft_impl and the agent, with the packages that contain them: path -> content."""
     root = Path(__file__).parents[2]
     parents = [root / "__init__.py", root / "harness" / "__init__.py"]
-    packages = [path for folder in _ON_NODES for path in (root / folder).rglob("*.py")]
-    return _contents(root.parent, [*parents, *packages])
+    packages = [path for folder in _NODE_PACKAGES for path in (root / folder).rglob("*.py")]
+    return _read_files(root.parent, [*parents, *packages])
 
 
-def library_version() -> str:
-    """Return the requirement that `library` satisfies, such as msgspec==0.20.0."""
+def msgspec_requirement() -> str:
+    """Return a requirement for the installed version of msgspec, such as msgspec==0.20.0."""
     return f"{_LIBRARY}=={version(_LIBRARY)}"
 
 
-async def library(abi: str) -> Mapping[str, bytes]:
+async def fetch_msgspec(abi: str) -> Mapping[str, bytes]:
     """Return the files of msgspec for a Python with that ABI, such as cpython-311-x86_64-linux-gnu: path -> content."""
     if abi == sysconfig.get_config_var("SOABI"):
         installed = [path for path in files(_LIBRARY) or [] if ".." not in path.parts and path.suffix != ".pyc"]
         return {str(path): Path(str(path.locate())).read_bytes() for path in installed}
     with tempfile.TemporaryDirectory() as directory:
-        await run_program(*_download(abi, directory), deadline_s=_DOWNLOAD_DEADLINE_S)
+        await run_program(*_download_command(abi, directory), deadline_s=_DOWNLOAD_DEADLINE_S)
         root = Path(directory)
-        return _contents(root, (path for path in root.rglob("*") if path.suffix != ".pyc"))
+        return _read_files(root, (path for path in root.rglob("*") if path.suffix != ".pyc"))
 
 
-def _download(abi: str, directory: str) -> list[str]:
+def _download_command(abi: str, directory: str) -> list[str]:
     """Return the command that unpacks the wheel for `abi` into `directory`."""
     _, digits, machine, *_ = abi.split("-")
     python = f"{digits[0]}.{digits[1:]}"
     common = ["install", "--target", directory, "--no-deps", "--only-binary=:all:", "--python-version", python]
     if find_spec("pip"):
         platforms = [f"--platform=manylinux_2_{minor}_{machine}" for minor in (28, 17)]
-        return [sys.executable, "-m", "pip", *common, "--implementation=cp", *platforms, library_version()]
+        return [sys.executable, "-m", "pip", *common, "--implementation=cp", *platforms, msgspec_requirement()]
     if shutil.which("uv"):
-        return ["uv", "pip", *common, "--python-platform", f"{machine}-manylinux_2_28", library_version()]
+        return ["uv", "pip", *common, "--python-platform", f"{machine}-manylinux_2_28", msgspec_requirement()]
     raise UsageError(
-        f"the nodes have Python {python}, and fetching {library_version()} for it needs pip or uv here: install one, "
-        f"or use nodes with Python {sys.version_info.major}.{sys.version_info.minor}"
+        f"the nodes have Python {python}, and fetching {msgspec_requirement()} for it needs pip or uv here: "
+        f"install one, or use nodes with Python {sys.version_info.major}.{sys.version_info.minor}"
     )
 
 
-def _contents(root: Path, paths: Iterable[Path]) -> Mapping[str, bytes]:
+def _read_files(root: Path, paths: Iterable[Path]) -> Mapping[str, bytes]:
+    """Return the content of each file by its path relative to `root`."""
     return {path.relative_to(root).as_posix(): path.read_bytes() for path in sorted(paths) if path.is_file()}

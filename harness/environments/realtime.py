@@ -1,7 +1,6 @@
 """The runtime of environments with real nodes: asyncio on real time.
 
-Responsible for ending a run in an orderly way: signals cancel `main` once, and nothing cuts its teardown short except a
-second Ctrl-C.
+It also shuts a run down gracefully: signals cancel `main` once, and only a second Ctrl-C aborts the teardown.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from splitbrain.harness.errors import HEAL_HINT, Interrupted
 
 T = TypeVar("T")
 _GRACE_S = 4.0
-"""How long a teardown may take after a second Ctrl-C. With the inventory of what is left it makes five seconds."""
+"""How long a teardown may take after a second Ctrl-C. Listing the leftovers adds up to a second, for five in all."""
 
 
 def boot_id() -> str:
-    """Return what names this boot of the machine, and so its monotonic clock."""
+    """Return the id of this boot of the machine, which also identifies its monotonic clock."""
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
 
 
@@ -33,8 +32,8 @@ class AsyncioRuntime(Runtime):
         self._origin = Origin(boot_id(), time.monotonic_ns(), time.time_ns())
         self._tasks: set[asyncio.Task[None]] = set()
         self._main: asyncio.Task[Any] | None = None
-        self._escaped: BaseException | None = None
-        self._ending = False
+        self._task_error: BaseException | None = None
+        self._is_stopping = False
         """`main` has been cancelled or is in its teardown, and must not be cancelled again."""
         self._closed = False
         """No task or timer may begin any more."""
@@ -60,27 +59,27 @@ class AsyncioRuntime(Runtime):
                 runner.close()
 
     async def _supervise(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Return the result of `main`, which a signal or an exception that escapes a task cancels."""
+        """Run `main` and return its result. A signal, or an unhandled exception in a task, cancels it."""
         loop = asyncio.get_running_loop()
-        self._ending = self._closed = False
+        self._is_stopping = self._closed = False
         self._main = task = loop.create_task(main())
         interrupted: list[signal.Signals] = []
-        out_of_patience = asyncio.Event()
-        waiting = loop.create_task(out_of_patience.wait())
+        grace_expired = asyncio.Event()
+        grace_task = loop.create_task(grace_expired.wait())
 
         def interrupt(number: signal.Signals) -> None:
             if interrupted and number is signal.SIGINT:  # not SIGTERM, which a service manager may send twice
-                loop.call_later(_GRACE_S, out_of_patience.set)
+                loop.call_later(_GRACE_S, grace_expired.set)
             interrupted.append(number)
             self._cancel_main()
 
-        before = _handlers()
-        for number in before:
+        previous_handlers = _current_signal_handlers()
+        for number in previous_handlers:
             loop.add_signal_handler(number, interrupt, number)
         try:
-            await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([task, grace_task], return_when=asyncio.FIRST_COMPLETED)
             if not task.done():
-                raise Interrupted(f"the teardown was cut short: {await self._leftovers()}")
+                raise Interrupted(f"the teardown was cut short: {await self._describe_leftovers()}")
             result = await task
             if interrupted:  # during the teardown
                 raise KeyboardInterrupt(interrupted[0].name)
@@ -88,30 +87,30 @@ class AsyncioRuntime(Runtime):
         except asyncio.CancelledError:
             self._cancel_main()
             await asyncio.wait([task])
-            if self._escaped is not None:
-                raise self._escaped from None
+            if self._task_error is not None:
+                raise self._task_error from None
             if interrupted:
                 raise KeyboardInterrupt(interrupted[0].name) from None
             raise
         finally:
-            for number, handler in before.items():
+            for number, handler in previous_handlers.items():
                 loop.remove_signal_handler(number)
                 signal.signal(number, handler)
-            waiting.cancel()
+            grace_task.cancel()
             if task.done():
                 await self._cancel_tasks()
 
-    async def _leftovers(self) -> str:
+    async def _describe_leftovers(self) -> str:
         """Return what an interrupted teardown has left behind, and what to do about it, within a second."""
         return HEAL_HINT
 
     async def _begin_teardown(self) -> None:
-        """Cancel all tasks but `main`, which from now on no signal cancels."""
-        self._ending = True
+        """Cancel all tasks except `main`, and stop signals from cancelling `main`."""
+        self._is_stopping = True
         await self._cancel_tasks()
 
     async def _cancel_tasks(self) -> None:
-        self._closed = True  # otherwise timers could start tasks that nobody cancels
+        self._closed = True  # otherwise timers could start tasks that are never cancelled
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -122,38 +121,38 @@ class AsyncioRuntime(Runtime):
 
     def call_at(self, time_ns: int, callback: Callable[[], None]) -> None:
         delay_s = max(0, time_ns - self.now_ns()) / 1e9
-        asyncio.get_running_loop().call_later(delay_s, self._call, callback)
+        asyncio.get_running_loop().call_later(delay_s, self._run_callback, callback)
 
-    def _call(self, callback: Callable[[], None]) -> None:
-        """Call it. asyncio would only log an exception that escapes a timer, and the run would wait for ever."""
+    def _run_callback(self, callback: Callable[[], None]) -> None:
+        """Run a timer's callback and propagate its exception. asyncio would only log it, and the run would hang."""
         if self._closed:
             return
         try:
             callback()
         except Exception as error:  # noqa: BLE001 - handed to `run`, which raises it
-            self._escape(error)
+            self._fail_run(error)
 
     def spawn(self, task: Coroutine[Any, Any, None]) -> None:
         spawned = asyncio.get_running_loop().create_task(task)
         self._tasks.add(spawned)
-        spawned.add_done_callback(self._task_done)
+        spawned.add_done_callback(self._on_task_done)
 
-    def _task_done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._escape(error)
+            self._fail_run(error)
 
-    def _escape(self, error: BaseException) -> None:
+    def _fail_run(self, error: BaseException) -> None:
         """End `run` with this exception, if it is the first and does not come from the final cancellation."""
-        if self._escaped is None and not self._closed:
-            self._escaped = error
+        if self._task_error is None and not self._closed:
+            self._task_error = error
         self._cancel_main()
 
     def _cancel_main(self) -> None:
         """Cancel `main`, but only once: a second Ctrl-C, or a second failing task, must not cut its teardown short."""
-        if self._main is not None and not self._ending:
-            self._ending = True
+        if self._main is not None and not self._is_stopping:
+            self._is_stopping = True
             self._main.cancel()
 
     def future(self) -> Future[Any]:
@@ -163,9 +162,9 @@ class AsyncioRuntime(Runtime):
         return asyncio.sleep(seconds)
 
 
-def _handlers() -> dict[signal.Signals, Any]:
+def _current_signal_handlers() -> dict[signal.Signals, Any]:
     """Return the current handlers of the signals that end a run, without a SIGHUP that nohup ignores."""
-    found = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
-    if found[signal.SIGHUP] is signal.SIG_IGN:
-        del found[signal.SIGHUP]
-    return found
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    if handlers[signal.SIGHUP] is signal.SIG_IGN:
+        del handlers[signal.SIGHUP]
+    return handlers

@@ -38,7 +38,7 @@ class TcpConnection:
                 return await self._read_frame()
         except (OSError, TimeoutError, EOFError) as error:
             self.close()
-            raise CallFailed(f"{self._node}: {_reason(error)}") from error
+            raise CallFailed(f"{self._node}: {_describe_error(error)}") from error
 
     async def _read_frame(self) -> bytes:
         (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
@@ -50,7 +50,7 @@ class TcpConnection:
         self._writer.close()
 
 
-def _reason(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, EOFError):

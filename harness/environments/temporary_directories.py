@@ -1,7 +1,7 @@
 """Temporary directories that are removed even if their owner was killed.
 
-The owner holds a lock on its directory (flock), which the kernel releases however the owner dies. Whoever can take the
-lock may remove the directory. Process ids are not used, because they mean nothing across namespaces.
+The owner holds a lock on its directory (flock), which the kernel releases however the owner dies. Any process that can
+take the lock may remove the directory. Process ids are not used, because they mean nothing across namespaces.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 
-class Scratch:
+class ScratchDirectory:
     """A locked temporary directory in $TMPDIR, else in /var/tmp: /tmp is often a tmpfs, where a sync proves nothing."""
 
     def __init__(self, prefix: str) -> None:
-        self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=_parent()))
+        self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=_parent_directory()))
         self._descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX)
 
@@ -30,7 +30,7 @@ class Scratch:
 
 def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None) -> None:
     """Remove the directories whose owners have died, and report each; never those of other users."""
-    for path in sorted(Path(_parent()).glob(f"{prefix}*")):
+    for path in sorted(Path(_parent_directory()).glob(f"{prefix}*")):
         if _remove_if_abandoned(path):
             say(f"removed {path}, left by a harness that died")
 
@@ -54,5 +54,5 @@ def _remove_if_abandoned(path: Path) -> bool:
     return True
 
 
-def _parent() -> str:
+def _parent_directory() -> str:
     return os.environ.get("TMPDIR", "/var/tmp")

@@ -33,9 +33,9 @@ def require_known(name: str) -> None:
 
 def why_unavailable(environment: type[Environment]) -> str | None:
     """Return in one line why this machine cannot run the environment, or None if it can. Has no side effects."""
-    reason = environment.unavailable()
+    reason = environment.why_unavailable()
     if reason is None and not environment.is_simulated:
-        reason = undo_log.unavailable()  # changes to real nodes are recorded before they are made
+        reason = undo_log.why_unavailable()  # changes to real nodes are recorded before they are made
     return reason
 
 
@@ -79,18 +79,18 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
         )
     if test.environment == "attach":
         from splitbrain.harness.environments.docker.attach import AttachEnvironment
-        from splitbrain.harness.environments.docker.hosts import container_hosts
+        from splitbrain.harness.environments.docker.hosts import parse_container_hosts
 
-        return AttachEnvironment(container_hosts(test.hosts or ""), say, system)
+        return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system)
     if test.environment == "local":
         from splitbrain.harness.environments.local import LocalEnvironment
 
         return LocalEnvironment(test.nodes, say, system, directory, disk_megabytes, test.clock)
     if test.environment == "ssh":
         from splitbrain.harness.environments.ssh.environment import SshEnvironment
-        from splitbrain.harness.environments.ssh.hosts import ssh_hosts
+        from splitbrain.harness.environments.ssh.hosts import parse_ssh_hosts
 
-        return SshEnvironment(ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
+        return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
     if not system.supports_simulation:
         raise _cannot_simulate_error(system)
     return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))
@@ -113,4 +113,4 @@ def ssh_access(test: Test) -> SshAccess:
     """Return how to log in to the test's machines. Raises `UsageError` for a file that is missing."""
     from splitbrain.harness.environments.ssh.authentication import SshAccess
 
-    return SshAccess.of(test.identity, test.known_hosts, test.accept_unknown_hosts)
+    return SshAccess.from_names(test.identity, test.known_hosts, test.accept_unknown_hosts)

@@ -28,7 +28,7 @@ async def watch_ports(environment: Environment) -> None:
     """
     suspected: set[Node] = set()
     while True:
-        serving = await environment.on_all(environment.nodes, environment.unattended)
+        serving = await environment.on_all(environment.nodes, environment.orphaned_listeners)
         for node in [node for node, listeners in serving.items() if listeners and node in suspected]:
             raise EnvironmentFailure(
                 await _describe_stray_listener(environment, node, ", ".join(map(str, serving[node])))
@@ -39,20 +39,20 @@ async def watch_ports(environment: Environment) -> None:
 
 async def _describe_stray_listener(environment: Environment, node: Node, listeners: str) -> str:
     """Return the error message for a port that is still in use after the node's command has exited."""
-    *_, last = await environment.endings(node)
+    *_, last = await environment.unexpected_exits(node)
     port = environment.location(node).port
     if last.code == 0:
         return (
             f"the command of {node} has ended, but {listeners} is still serving port {port}: {MUST_STAY_IN_FOREGROUND}"
         )
-    last_line = short(await environment.last_words(node) or "nothing", 500)
+    last_line = short(await environment.last_log_line(node) or "nothing", 500)
     outcome = f"was ended by {last.signal}" if last.signal else f"ended with exit code {last.code}"
     return f"{node} {outcome}, and last printed: {last_line}; port {port} is taken by {listeners}"
 
 
 async def describe_external_kills(environment: Environment) -> str | None:
     """Describe the nodes that were killed by a signal from outside the harness. Return None if there are none."""
-    endings = await environment.on_all(environment.nodes, environment.endings)
+    endings = await environment.on_all(environment.nodes, environment.unexpected_exits)
     signals = {
         node: ending.signal for node, node_endings in endings.items() for ending in node_endings if ending.is_foreign
     }

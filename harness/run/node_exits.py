@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.record import RecordedFault
@@ -25,7 +25,7 @@ class Exit(msgspec.Struct, frozen=True):
     """A node's process exit that the harness did not cause, with bounds on its time in the history."""
 
     node: Node
-    ending: Ending
+    ending: ProcessExit
     earliest_ns: int
     latest_ns: int
 
@@ -62,12 +62,12 @@ class ExitMonitor:
         """Append the exits since the last poll to `exits`."""
         environment = self._environment
         since_ns, began_ns = self._last_poll_ns, environment.now_ns()
-        for node, endings in (await environment.on_all(environment.nodes, environment.endings)).items():
+        for node, endings in (await environment.on_all(environment.nodes, environment.unexpected_exits)).items():
             new = endings[self._seen_counts[node] :]
             self._seen_counts[node] += len(new)
             for ending in new:
-                if ending.words is None and not await environment.running(node):
-                    ending = ending._replace(words=await environment.last_words(node))
+                if ending.words is None and not await environment.is_running(node):
+                    ending = ending._replace(words=await environment.last_log_line(node))
                 self.exits.append(
                     Exit(node, ending, ending.time_ns or since_ns, ending.time_ns or environment.now_ns())
                 )

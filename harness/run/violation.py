@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.invariants import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
-from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import Stall
@@ -102,12 +102,12 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
     return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 
-def _exit_rule(ending: Ending) -> str:
+def _exit_rule(ending: ProcessExit) -> str:
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
     return f"a node {how}{_exception_suffix(ending)}"
 
 
-def _exception_suffix(ending: Ending) -> str:
+def _exception_suffix(ending: ProcessExit) -> str:
     """Return a space and the exception class named in the node's last log line, or an empty string."""
     match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
     return f" {match[0]}" if match else ""

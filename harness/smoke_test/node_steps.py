@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.concurrency import in_thread
+from splitbrain.harness.environments.concurrency import run_in_thread
 from splitbrain.harness.smoke_test.fixture import Fixture, StepFailed, StepSkipped, short_repr, without_version
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
@@ -54,7 +54,7 @@ class _StartupWatcher:
     async def should_give_up(self, problem: str) -> bool:
         """Return whether the nodes have been silent for too long. Raises `StepFailed` for a mistake in the adapter."""
         environment = self._fixture.environment
-        last_lines = await environment.on_all(environment.nodes, environment.last_words)
+        last_lines = await environment.on_all(environment.nodes, environment.last_log_line)
         is_bug_in_form = isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS
         mistake = f"`form` raised {problem}" if is_bug_in_form else await _diagnose_startup(self._fixture)
         now_ns = environment.now_ns()
@@ -98,7 +98,9 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
         return (await fixture.cluster.statuses([node])).get(node)
     nodes = [environment.location(name) for name in environment.nodes]
     try:
-        answer = await in_thread("status", lambda: system.status(environment.location(node), nodes), _STATUS_TIMEOUT_S)
+        answer = await run_in_thread(
+            "status", lambda: system.status(environment.location(node), nodes), _STATUS_TIMEOUT_S
+        )
     except PROGRAMMING_ERRORS as error:
         return f"`status` raised {type(error).__name__}: {error}{fixture.error_location(error)}"
     except Exception:  # noqa: BLE001 - the node is not ready
@@ -122,14 +124,14 @@ async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> str | None:
 async def check_command(fixture: Fixture) -> str:
     """Check that the process started by `command` is still running a few seconds after startup."""
     environment = fixture.environment
-    while all((running := await environment.on_all(environment.nodes, environment.running)).values()):
+    while all((running := await environment.on_all(environment.nodes, environment.is_running)).values()):
         if environment.now_ns() > fixture.ready_ns + _MIN_UPTIME_S * 1e9:
             return "the process stays in the foreground"
         await environment.sleep(_POLL_S)
     node = next(node for node in environment.nodes if not running[node])
-    listeners, last_line = await _listeners(fixture, node), await environment.last_words(node)
+    listeners, last_line = await _listeners(fixture, node), await environment.last_log_line(node)
     output = f"; it last printed: {last_line}" if last_line else ""
-    if code := next((ending.code for ending in await environment.endings(node)), 0):
+    if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
         port = environment.location(node).port
         conflict = f", and port {port} is taken by {_format_listeners(listeners)}; stop that, or set another `port`"
         raise StepFailed(f"the process of {node} exited with code {code}{conflict if listeners else ''}{output}")

@@ -68,7 +68,7 @@ class Cluster(msgspec.Struct, frozen=True):
         """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
 
         async def ask(node: Node) -> NodeStatus | None:
-            return await self.system.ask_status(self.environment.operator, node, _STATUS_TIMEOUT_S)
+            return await self.system.ask_status(self.environment.admin_connections, node, _STATUS_TIMEOUT_S)
 
         answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
         return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
@@ -137,14 +137,14 @@ class Cluster(msgspec.Struct, frozen=True):
 
     async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""
-        running = await self.environment.on_all(self.environment.nodes, self.environment.running)
+        running = await self.environment.on_all(self.environment.nodes, self.environment.is_running)
         return await self._describe_last_output(
             [node for node in running if not running[node]], "ended, and last printed"
         )
 
     async def _daemon_hints(self) -> list[str]:
         """Return a hint if a node's command exited with status 0, which suggests that it started a daemon."""
-        endings = await self.environment.on_all(self.environment.nodes, self.environment.endings)
+        endings = await self.environment.on_all(self.environment.nodes, self.environment.unexpected_exits)
         return (
             [MUST_STAY_IN_FOREGROUND]
             if any(ending.code == 0 for node_endings in endings.values() for ending in node_endings)
@@ -153,8 +153,8 @@ class Cluster(msgspec.Struct, frozen=True):
 
     async def _describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
         """Return a problem for each group of nodes with the same last line of output, including how they exited."""
-        last_lines = await self.environment.on_all(nodes, self.environment.last_words)
-        endings = await self.environment.on_all(nodes, self.environment.endings)
+        last_lines = await self.environment.on_all(nodes, self.environment.last_log_line)
+        endings = await self.environment.on_all(nodes, self.environment.unexpected_exits)
         groups: dict[str, list[Node]] = {}
         for node in nodes:
             groups.setdefault(short(last_lines[node] or "nothing", 500), []).append(node)

@@ -50,7 +50,7 @@ async def hears(stage: Stage, deaf: frozenset[Pair]) -> None:
     """Wait until all pairs but those hear each other; those must never."""
 
     async def as_wanted() -> bool:
-        heard = await stage.environment.heard(PAIRS)
+        heard = await stage.environment.probe_links(PAIRS)
         assert not heard & deaf
         return heard == PAIRS - deaf
 
@@ -62,8 +62,8 @@ def test_a_partition_is_observed_only_where_and_while_it_drops_packets(play: Pla
         environment = stage.environment
         stage.need(Capability.PARTITION)
         await hears(stage, frozenset())
-        assert await environment.heard([]) == frozenset()
-        assert await environment.heard([("n1", "n2")]) <= {("n1", "n2")}
+        assert await environment.probe_links([]) == frozenset()
+        assert await environment.probe_links([("n1", "n2")]) <= {("n1", "n2")}
         await environment.cut({"n2": frozenset({"n1"})})  # one way: n1 hears n2
         await hears(stage, frozenset({("n1", "n2")}))
         assert (await environment.observe("n2")).probes > 0

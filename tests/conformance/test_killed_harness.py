@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 DEADLINE_S = 120.0
 POLL_S = 0.02
-NO_NAMESPACE = namespace.unavailable() or ("already inside of one" if namespace.inside() else None)
+NO_NAMESPACE = namespace.why_unavailable() or ("already inside of one" if namespace.is_inside() else None)
 ENVIRONMENTS = [
     pytest.param("local", marks=pytest.mark.skipif(NO_NAMESPACE is not None, reason=str(NO_NAMESPACE))),
     pytest.param("docker", marks=pytest.mark.docker),

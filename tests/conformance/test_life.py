@@ -72,7 +72,7 @@ def test_a_killed_node_keeps_what_it_had_written(play: Play) -> None:
         await environment.start(leader)  # no effect on a running node
         assert (await ask(connection, STATUS, 1.0))["boot"] == boot
         await environment.kill(leader)
-        assert not await environment.running(leader)
+        assert not await environment.is_running(leader)
         with pytest.raises(CallFailed):
             await ask(connection, STATUS, 1.0)
         with pytest.raises((ConnectFailed, CallFailed)):
@@ -94,12 +94,12 @@ def test_a_stopped_node_can_be_started_again(play: Play) -> None:
         await stage.write(leader, 7)
         for _ in range(2):  # the second call has no effect
             await environment.stop(leader)
-            assert not await environment.running(leader)
+            assert not await environment.is_running(leader)
         others = tuple(node for node in NODES if node != leader)
         await stage.leader_among(others, other_than=leader)
         await stage.write(others[0], 8)
         await environment.start(leader)
-        assert await environment.running(leader)
+        assert await environment.is_running(leader)
         await stage.leader()
         assert await stage.read(leader) == 8
 
@@ -113,7 +113,7 @@ def test_a_paused_node_answers_only_after_it_is_resumed(play: Play) -> None:
         connections = [await environment.connect(node, 1.0) for _ in range(2)]
         for _ in range(2):  # the second call has no effect
             await environment.pause(node)
-        assert await environment.running(node)
+        assert await environment.is_running(node)
         with pytest.raises(CallFailed):
             await ask(connections[0], STATUS, 0.3)
         waiting: list[Fields] = []

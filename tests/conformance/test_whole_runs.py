@@ -20,7 +20,7 @@ from support.waiting import eventually
 DEADLINE_S = 240.0
 POLL_S = 0.05
 NEVER_S = 3600
-NO_NAMESPACE = namespace.unavailable() or ("already inside of one" if namespace.inside() else None)
+NO_NAMESPACE = namespace.why_unavailable() or ("already inside of one" if namespace.is_inside() else None)
 NEEDS_NAMESPACE = pytest.mark.skipif(NO_NAMESPACE is not None, reason=str(NO_NAMESPACE))
 LOCAL = pytest.param("local", marks=NEEDS_NAMESPACE)
 LOCAL_SLOW = pytest.param("local", marks=[NEEDS_NAMESPACE, pytest.mark.slow])

@@ -21,7 +21,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.nemesis.targets import MEANING
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.undo_log import FileLedger, LedgerRun
+from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.version import VERSION
 from support import ROOT
 from support.sweeps import sweep
@@ -141,7 +141,7 @@ def test_docker_without_an_engine_is_bad_input(splitbrain, monkeypatch):
 
 def test_auto_takes_the_simulator_where_there_is_nothing_else_and_says_why(splitbrain, monkeypatch):
     for environment in (DockerEnvironment, LocalEnvironment):
-        monkeypatch.setattr(environment, "unavailable", classmethod(lambda cls: f"none of {cls.name}"))
+        monkeypatch.setattr(environment, "why_unavailable", classmethod(lambda cls: f"none of {cls.name}"))
     code, _, err = splitbrain(*SIM, "--env", "auto")
     assert code == 0
     assert "environment sim: no docker: none of docker; no local: none of local" in err
@@ -295,8 +295,8 @@ def test_where_nothing_is_left_there_is_nothing_to_heal(splitbrain, monkeypatch,
 def test_what_cannot_be_healed_now_is_said_and_tried_again_by_the_next_run(splitbrain, monkeypatch, tmp_path):
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "state"))
     monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent")
-    ledger = FileLedger(LedgerRun("docker", "/store/run", {"run": "splitbrain-none"}))
-    ledger.enter("kill", {"nodes": ["n1"]}, "n1")
+    ledger = FileUndoLog(RunEntry("docker", "/store/run", {"run": "splitbrain-none"}))
+    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
     ledger.close(clean=False)
     code, out, _ = splitbrain("heal")
     assert code == 2
@@ -332,7 +332,7 @@ def started(store, *options):
 
 @pytest.mark.parametrize(("env", "number"), sweep(product(["sim", "local"], ["SIGTERM", "SIGINT", "SIGHUP"]), few=4))
 def test_an_interrupted_run_exits_with_130_and_keeps_its_history(tmp_path, splitbrain, env, number):
-    if env == "local" and (reason := LocalEnvironment.unavailable()):
+    if env == "local" and (reason := LocalEnvironment.why_unavailable()):
         pytest.skip(reason)
     process, history = started(tmp_path / "store", "--env", env)
     process.send_signal(signal.Signals[number])
@@ -381,7 +381,7 @@ def test_a_run_that_was_killed_leaves_a_history_that_can_be_checked(tmp_path, sp
 
 @pytest.mark.parametrize("env", sweep(["sim", "local"], few=1))
 def test_a_run_under_nohup_goes_on_when_its_terminal_is_gone(tmp_path, env):
-    if env == "local" and (reason := LocalEnvironment.unavailable()):
+    if env == "local" and (reason := LocalEnvironment.why_unavailable()):
         pytest.skip(reason)
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # which is what nohup does, and is inherited
     try:
@@ -413,24 +413,24 @@ def test_doctor_and_auto_know_where_no_ledger_can_be_kept(splitbrain, monkeypatc
         monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr(DockerEnvironment, "unavailable", classmethod(lambda cls: None))
-    monkeypatch.setattr(LocalEnvironment, "unavailable", classmethod(lambda cls: None))
+    monkeypatch.setattr(DockerEnvironment, "why_unavailable", classmethod(lambda cls: None))
+    monkeypatch.setattr(LocalEnvironment, "why_unavailable", classmethod(lambda cls: None))
     code, out, _ = splitbrain("doctor")
     assert code == 0
     lines = out.splitlines()
     for name in ("docker", "local", "ssh"):
-        assert any(line.startswith(f"{name}: no: no ledger can be kept in ") for line in lines), out
+        assert any(line.startswith(f"{name}: no: no undo log can be written in ") for line in lines), out
     assert "splitbrain run --env auto uses sim" in lines
     reasons = json.loads(splitbrain("doctor", "--json")[1])["environments"]
     assert "set SPLITBRAIN_STATE" in reasons["docker"]
     assert reasons["sim"] is None
     code, _, err = splitbrain(*SIM, "--env", "auto")
     assert code == 0
-    assert "environment sim: no docker: no ledger can be kept in " in err
+    assert "environment sim: no docker: no undo log can be written in " in err
     for name in ("docker", "local"):
         code, out, err = splitbrain("run", "--env", name, "--store", "none")
         assert (code, out, err.count("\n")) == (254, "", 1)
-        assert f"--env {name}: no ledger can be kept in " in err
+        assert f"--env {name}: no undo log can be written in " in err
     assert not (tmp_path / "none").exists()
     assert splitbrain("heal")[0] == 0
 
@@ -451,7 +451,7 @@ def test_a_user_without_a_home_can_simulate(splitbrain, monkeypatch):
         raise RuntimeError("Could not determine home directory.")
 
     monkeypatch.setattr(Path, "home", unknown)
-    monkeypatch.setattr(DockerEnvironment, "unavailable", classmethod(lambda cls: None))
+    monkeypatch.setattr(DockerEnvironment, "why_unavailable", classmethod(lambda cls: None))
     assert splitbrain(*SIM)[0] == 0
     code, out, err = splitbrain("run", "--env", "docker")
     assert (code, out, err.count("\n")) == (254, "", 1)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.agent.process_tree import ending
+from splitbrain.harness.agent.process_tree import decode_exit_status
 from splitbrain.harness.run.judge import Findings, judge
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation import crash_violation
@@ -23,7 +23,7 @@ class Machines:
     nodes = ("n1", "n2", "n3")
 
     def __init__(self, ended):
-        self.ended, self.operator = ended, self
+        self.ended, self.admin_connections = ended, self
 
     def now_ns(self):
         return 0
@@ -31,19 +31,19 @@ class Machines:
     async def on_all(self, nodes, action):
         return {node: await action(node) for node in nodes}
 
-    async def running(self, node):
+    async def is_running(self, node):
         return node not in self.ended
 
-    async def endings(self, node):
-        return [ending(7, status) for status in self.ended[node][:-1]]
+    async def unexpected_exits(self, node):
+        return [decode_exit_status(7, status) for status in self.ended[node][:-1]]
 
-    async def last_words(self, node):
+    async def last_log_line(self, node):
         return self.ended[node][-1]
 
 
 class Db(System):
     async def ask_status(self, connections, node, timeout_s):
-        return NodeStatus() if await connections.running(node) else None
+        return NodeStatus() if await connections.is_running(node) else None
 
 
 class Counting(Db):
@@ -106,6 +106,6 @@ def test_the_legacy_signature_is_that_of_earlier_releases():
 
 
 def test_the_built_in_raft_has_an_unusual_exit_code_in_its_signature():
-    usual, unusual = (crash_violation(Exit("n1", ending(7, code), 0, 0)) for code in (1, 3))
+    usual, unusual = (crash_violation(Exit("n1", decode_exit_status(7, code), 0, 0)) for code in (1, 3))
     assert (usual.rule, unusual.rule) == ("a node exited by itself", "a node exited by itself with code 3")
     assert usual.legacy_rule == unusual.legacy_rule == "a node exited by itself"

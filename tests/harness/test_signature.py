@@ -13,7 +13,7 @@ from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
-from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.legacy_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.history_check import check_history
@@ -178,7 +178,7 @@ def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
         check = failed_check([Failure("", "", violation)])
         return signature_of("check", check).rule, legacy_signature("check", check).rule
 
-    crash = crash_violation(Exit("n1", Ending(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
+    crash = crash_violation(Exit("n1", ProcessExit(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))
     assert signatures(crash) == (
         "a node exited by itself OSError",
         "a node exited by itself OSError cannot open /srv/wal",

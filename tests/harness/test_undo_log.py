@@ -22,9 +22,9 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.heal import heal
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.undo_log import FileLedger, LedgerRun, NoLedger, abandoned, state_directory
+from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry, lock_abandoned_logs, state_directory
 
-RUN = LedgerRun("imagined", "/store/run", {"things": [1, 2]})
+RUN = RunEntry("imagined", "/store/run", {"things": [1, 2]})
 DEADLINE_S = 30.0
 
 
@@ -75,11 +75,11 @@ def process(program, *arguments):
 
 WRITER = """
 import signal, sys
-from splitbrain.harness.undo_log import FileLedger, LedgerRun
-ledger = FileLedger(LedgerRun("imagined", "/store/run", {"things": [1, 2]}))
+from splitbrain.harness.undo_log import FileUndoLog, RunEntry
+ledger = FileUndoLog(RunEntry("imagined", "/store/run", {"things": [1, 2]}))
 for number in range(3):
-    ledger.enter("kill", {"nodes": [f"n{number}"]}, f"n{number}")
-ledger.strike(2)
+    ledger.record_fault("kill", {"nodes": [f"n{number}"]}, f"n{number}")
+ledger.mark_undone(2)
 print("ready", flush=True)
 signal.pause()
 """
@@ -93,27 +93,27 @@ OLD = b"""{"line":"run","environment":"imagined","directory":"/store/run","machi
 
 
 def test_a_ledger_is_read_and_written_as_version_0_1_0_did(state):
-    ledger = FileLedger(RUN)
-    ledger.enter("partition", {"nodes": ("n1",), "drops": {"n1": ("n2",)}}, "n1 deaf to n2")
-    ledger.enter("slow", {"nodes": ("n1",), "share": 0.8}, "n1 without 80% of the time")
-    ledger.strike(1)
+    ledger = FileUndoLog(RUN)
+    ledger.record_fault("partition", {"nodes": ("n1",), "drops": {"n1": ("n2",)}}, "n1 deaf to n2")
+    ledger.record_fault("slow", {"nodes": ("n1",), "share": 0.8}, "n1 without 80% of the time")
+    ledger.mark_undone(1)
     ledger.close(clean=False)
     assert ledger.path.read_bytes() == OLD
-    with abandoned() as (found,):
-        (entry,) = found.open
+    with lock_abandoned_logs() as (found,):
+        (entry,) = found.active_faults
         assert FAULTS[entry.fault].recorded(entry.resolved).describe() == entry.description
 
 
 def test_the_ledger_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_was_in_force(state):
     with process(WRITER) as writer:
-        with abandoned() as found:
+        with lock_abandoned_logs() as found:
             assert found == [], "its writer lives"
         writer.kill()
         writer.wait(DEADLINE_S)
-        with abandoned() as found:
+        with lock_abandoned_logs() as found:
             (left,) = found
             assert left.run == RUN
-            assert [(entry.fault, entry.description, entry.resolved) for entry in left.open] == [
+            assert [(entry.fault, entry.description, entry.resolved) for entry in left.active_faults] == [
                 ("kill", "n0", {"nodes": ["n0"]}),
                 ("kill", "n2", {"nodes": ["n2"]}),
             ]
@@ -122,17 +122,17 @@ def test_the_ledger_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_
 def test_what_is_entered_is_on_the_disk_before_it_is_done(state, monkeypatch):
     synced = []
     monkeypatch.setattr(ledger_module.os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_size))
-    ledger = FileLedger(RUN)
+    ledger = FileUndoLog(RUN)
     assert len(synced) == 2, "the file, and the directory that it is in"
-    ledger.enter("kill", {"nodes": ["n1"]}, "n1")
+    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
     assert synced[-1] == ledger.path.stat().st_size
-    ledger.strike(1)
+    ledger.mark_undone(1)
     assert synced[-1] == ledger.path.stat().st_size
     ledger.close(clean=True)
 
 
 def test_a_clean_end_leaves_no_ledger_and_another_one_leaves_it_to_be_healed(state, reclaimed):
-    clean, other = FileLedger(RUN), FileLedger(RUN)
+    clean, other = FileUndoLog(RUN), FileUndoLog(RUN)
     clean.close(clean=True)
     assert list(state.iterdir()) == [other.path]
     other.close(clean=False)
@@ -160,16 +160,16 @@ def test_a_ledger_is_its_writers_from_the_moment_it_exists(state, monkeypatch):
         return made
 
     monkeypatch.setattr(tempfile, "mkstemp", make_and_be_healed)
-    ledger = FileLedger(RUN)
+    ledger = FileUndoLog(RUN)
     assert list(state.iterdir()) == [ledger.path]
     ledger.close(clean=True)
 
 
 def test_heal_says_what_was_in_force_and_what_it_removed_and_then_nothing(state, reclaimed):
-    ledger = FileLedger(RUN)
-    ledger.enter("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
-    ledger.enter("kill", {"nodes": ["n3"]}, "n3")
-    ledger.strike(2)
+    ledger = FileUndoLog(RUN)
+    ledger.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
+    ledger.record_fault("kill", {"nodes": ["n3"]}, "n3")
+    ledger.mark_undone(2)
     ledger.close(clean=False)
     head = "imagined run /store/run, whose harness died: "
     assert healed() == (True, [f"{head}undone: partition, n1 from n2", f"{head}removed two things"])
@@ -190,13 +190,13 @@ def no_file_grows_beyond(size):
 
 
 def test_a_fault_that_cannot_be_written_down_is_not_applied_and_hides_no_other_entry(state, reclaimed):
-    ledger = FileLedger(RUN)
-    kept = ledger.enter("kill", {"nodes": ["n3"]}, "n3")
+    ledger = FileUndoLog(RUN)
+    kept = ledger.record_fault("kill", {"nodes": ["n3"]}, "n3")
     with no_file_grows_beyond(ledger.path.stat().st_size + 10):
         with pytest.raises(EnvironmentFailure, match="cannot be written"):
-            ledger.enter("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
-        ledger.strike(kept)  # it is gone, whether that can be written or not
-    ledger.enter("pause", {"nodes": ["n2"]}, "n2")
+            ledger.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
+        ledger.mark_undone(kept)  # it is gone, whether that can be written or not
+    ledger.record_fault("pause", {"nodes": ["n2"]}, "n2")
     ledger.close(clean=False)
     _, said = healed()
     assert [line.split(": ", 1)[1] for line in said] == ["undone: kill, n3", "undone: pause, n2", "removed two things"]
@@ -205,7 +205,7 @@ def test_a_fault_that_cannot_be_written_down_is_not_applied_and_hides_no_other_e
 def test_what_cannot_be_reached_stays_for_the_next_time_and_keeps_nobody_else(state, reclaimed):
     _, failures = reclaimed
     for directory in ("/store/a", "/store/b"):
-        FileLedger(LedgerRun("imagined", directory, {})).close(clean=False)
+        FileUndoLog(RunEntry("imagined", directory, {})).close(clean=False)
     failures.append("no answer")
     complete, said = healed()
     assert not complete
@@ -218,7 +218,7 @@ def test_what_cannot_be_reached_stays_for_the_next_time_and_keeps_nobody_else(st
 
 
 def test_two_who_heal_at_once_do_not_both_do_it(state, reclaimed, monkeypatch):
-    FileLedger(RUN).close(clean=False)
+    FileUndoLog(RUN).close(clean=False)
     begun, go_on, others = threading.Event(), threading.Event(), []
 
     async def slow(remains, say):
@@ -237,18 +237,18 @@ def test_two_who_heal_at_once_do_not_both_do_it(state, reclaimed, monkeypatch):
 
 @pytest.mark.parametrize("cut", [0, 1, 20])
 def test_a_line_that_was_cut_short_announces_what_was_not_done(state, cut):
-    ledger = FileLedger(RUN)
+    ledger = FileUndoLog(RUN)
     first = ledger.path.stat().st_size
-    ledger.enter("kill", {"nodes": ["n1"]}, "n1")
+    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
     ledger.close(clean=False)
     os.truncate(ledger.path, first + cut)
-    with abandoned() as (left,):
-        assert left.open == ()
+    with lock_abandoned_logs() as (left,):
+        assert left.active_faults == ()
 
 
 @pytest.mark.parametrize("size", [0, 10])
 def test_a_ledger_that_was_never_begun_is_of_a_run_that_did_nothing(state, reclaimed, size):
-    ledger = FileLedger(RUN)
+    ledger = FileUndoLog(RUN)
     ledger.close(clean=False)
     os.truncate(ledger.path, size)
     assert healed() == (True, [])
@@ -267,7 +267,7 @@ def test_a_ledger_that_was_never_begun_is_of_a_run_that_did_nothing(state, recla
     ],
 )
 def test_a_ledger_of_another_version_stays_and_keeps_nobody_else(state, reclaimed, text, reason):
-    FileLedger(RUN).close(clean=False)
+    FileUndoLog(RUN).close(clean=False)
     other = state / "other.jsonl"
     other.write_text(f"{text}\n")
     complete, said = healed()
@@ -290,12 +290,12 @@ def not_ours(path, monkeypatch):
         return opened(name, *arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(ledger_module.os, "open", refuse)
+        patch.setattr("splitbrain.harness.undo_log.os.open", refuse)
         yield
 
 
 def test_a_ledger_of_another_user_is_told_and_keeps_nobody_else(state, reclaimed, monkeypatch):
-    theirs, ours = FileLedger(RUN), FileLedger(RUN)
+    theirs, ours = FileUndoLog(RUN), FileUndoLog(RUN)
     theirs.close(clean=False)
     ours.close(clean=False)
     with not_ours(theirs.path, monkeypatch):
@@ -323,7 +323,7 @@ def test_a_ledger_that_cannot_be_removed_is_told(state, reclaimed, monkeypatch):
     def refuse(path, missing_ok):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
 
-    ledger = FileLedger(RUN)
+    ledger = FileUndoLog(RUN)
     ledger.close(clean=False)
     monkeypatch.setattr(Path, "unlink", refuse)
     complete, said = healed()
@@ -337,8 +337,8 @@ def test_a_ledger_that_cannot_be_removed_is_told(state, reclaimed, monkeypatch):
 def test_without_a_place_for_a_ledger_no_fault_may_be_applied(tmp_path, monkeypatch):
     (tmp_path / "file").touch()
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "file"))
-    with pytest.raises(UsageError, match=r"no ledger can be kept in .*file/ledger \(.*\): set SPLITBRAIN_STATE"):
-        FileLedger(RUN)
+    with pytest.raises(UsageError, match=r"no undo log can be written in .*file/ledger \(.*\): set SPLITBRAIN_STATE"):
+        FileUndoLog(RUN)
 
 
 def test_the_first_runs_on_a_machine_can_start_together(monkeypatch):
@@ -349,13 +349,13 @@ def test_the_first_runs_on_a_machine_can_start_together(monkeypatch):
         mkdir(path, *arguments, **options)
 
     monkeypatch.setattr(Path, "mkdir", after_another_run)
-    assert ledger_module.unavailable() is None
-    FileLedger(RUN).close(clean=True)
+    assert ledger_module.why_unavailable() is None
+    FileUndoLog(RUN).close(clean=True)
 
 
 def test_no_ledger_can_be_kept_behind_a_broken_link(tmp_path):
     (tmp_path / "state").symlink_to(tmp_path / "gone")
-    assert "set SPLITBRAIN_STATE" in ledger_module.unavailable()
+    assert "set SPLITBRAIN_STATE" in ledger_module.why_unavailable()
 
 
 def test_the_state_is_where_the_variables_say(monkeypatch):
@@ -368,9 +368,9 @@ def test_the_state_is_where_the_variables_say(monkeypatch):
 
 
 def test_what_vanishes_with_its_process_needs_no_file(state):
-    ledger = NoLedger()
-    assert [ledger.enter("kill", {}, "n1") for _ in range(2)] == [1, 2]
-    ledger.strike(1)
+    ledger = NullUndoLog()
+    assert [ledger.record_fault("kill", {}, "n1") for _ in range(2)] == [1, 2]
+    ledger.mark_undone(1)
     ledger.close(clean=False)
     assert not state.exists()
 

@@ -113,9 +113,9 @@ def template(tmp_path_factory) -> Path:
     host = {"token": "0a1b2c3d", "host": {"node": "n1", "host": "10.0.0.1"}}
     access = {"identity": None, "known_hosts": None, "accept_unknown_hosts": False}
     lines = [
-        undo_log.LedgerRun("ssh", "store/x", {"hosts": [host], "access": access}),
+        undo_log.RunEntry("ssh", "store/x", {"hosts": [host], "access": access}),
         undo_log.FaultEntry(1, "kill", "n1", {"nodes": ["n1"]}),
-        undo_log.Strike(1),
+        undo_log.UndoneEntry(1),
     ]
     path = root / "state" / "ledger" / "ssh-1.jsonl"
     path.write_bytes(b"".join(msgspec.json.encode(line) + b"\n" for line in lines))
@@ -152,7 +152,7 @@ KINDS = {
     "test": ("store/run/1/test.json", Test, RUN_COMMANDS),
     "artefact": ("store/run/1/artefact.json", Artefact, RUN_COMMANDS),
     "history": ("store/run/1/history.jsonl", Event, RUN_COMMANDS),
-    "ledger": ("state/ledger/ssh-1.jsonl", undo_log.LedgerRun, [["heal"]]),
+    "ledger": ("state/ledger/ssh-1.jsonl", undo_log.RunEntry, [["heal"]]),
     "baseline": (
         "store/baseline.json",
         Baseline,

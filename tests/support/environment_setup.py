@@ -19,7 +19,7 @@ import pytest
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.environments.concurrency import run_program
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.owner import RUN
+from splitbrain.harness.environments.docker.owner import RUN_LABEL
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.systems.base import System
@@ -80,7 +80,7 @@ class SimGround(Ground):
     async def heard(self) -> Heard:
         heard: dict[Node, set[Node]] = {node: set() for node in NODES}
         for source, destination in _pairs():
-            self._environment.network.sender(source, destination, heard[destination].add)(source)
+            self._environment.network.make_sender(source, destination, heard[destination].add)(source)
         await self._environment.sleep(1)
         return {node: frozenset(sources) for node, sources in heard.items()}
 
@@ -129,7 +129,7 @@ class LocalGround(RealGround):
     async def execute(self, node: Node, command: list[str]) -> str:
         networks, (address, _) = self._environment._networks, self._environment.address(node)
         assert networks is not None
-        return await run_program(*networks.enter(address), *command, deadline_s=_EXECUTE_S)
+        return await run_program(*networks.command_prefix(address), *command, deadline_s=_EXECUTE_S)
 
     def left(self) -> list[str]:
         devices = set(socket.if_nameindex()) - set(self._before)
@@ -178,7 +178,7 @@ class DockerGround(RealGround):
 
     def _containers(self, client: DockerClient) -> dict[Node, Container]:
         """Return the containers of these nodes: other tests may have their own."""
-        made = client.containers.list(filters={"label": f"{RUN}={self._environment._run}"})
+        made = client.containers.list(filters={"label": f"{RUN_LABEL}={self._environment._run_name}"})
         return {container.attrs["Config"]["Hostname"]: container for container in made}
 
     async def addresses(self) -> Mapping[Node, str]:
@@ -193,7 +193,7 @@ class DockerGround(RealGround):
         return await asyncio.to_thread(on_engine, run)
 
     def left(self) -> list[str]:
-        return things_labelled({RUN: self._environment._run})
+        return things_labelled({RUN_LABEL: self._environment._run_name})
 
     async def kill_agent(self, node: Node) -> None:
         def kill(client: DockerClient) -> None:

@@ -181,7 +181,7 @@ def main() -> None:
     cli.command_of = cache(cli.command_of)
     gc.set_threshold(cli._COLLECT_AFTER)
     # No case may reach another machine or a real Docker Engine.
-    engine.unavailable = lambda: "there is no engine here"
+    engine.why_unavailable = lambda: "there is no engine here"
     SshConnection.connect = unreachable  # type: ignore[method-assign]
     template, root = (Path(word).resolve() for word in sys.argv[1:3])
     answers = os.fdopen(os.dup(1), "w")

@@ -30,10 +30,10 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import containers
-from splitbrain.harness.environments.docker.base_image import base_image, image_id
+from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.node_image import archive, digest
-from splitbrain.harness.environments.docker.owner import RUN
+from splitbrain.harness.environments.docker.node_image import archive_context, context_digest
+from splitbrain.harness.environments.docker.owner import RUN_LABEL
 from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost
@@ -179,11 +179,11 @@ def no_namespaces() -> str | None:
     """Return in one line why machines in namespaces are not possible; None if they are."""
     if _SERVER is None:
         return "sshd is not installed: install the package openssh-server"
-    if (reason := namespace.unavailable()) is not None:
+    if (reason := namespace.why_unavailable()) is not None:
         return reason
     stages = ("unshare", "--mount", "unshare", "--user", f"--map-user={_UID}", f"--map-group={_UID}", "--net")
     probe = [*stages, "--keep-caps", "unshare", "--pid", "--fork", "--mount", "--mount-proc", "true"]
-    outside = () if namespace.inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
+    outside = () if namespace.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
     try:
         subprocess.run([*outside, *probe], check=True, capture_output=True, text=True, timeout=DEADLINE_S)
     except subprocess.CalledProcessError as error:
@@ -309,9 +309,9 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
                 eventually("sshd listens", partial(answers, machine.address), DEADLINE_S)
             yield machines
         finally:
-            for container in containers.containers_of(client, run):
+            for container in containers.list_containers(client, run):
                 containers.remove_container(client, container)
-            for network in containers.networks_of(client, run):
+            for network in containers.list_networks(client, run):
                 containers.remove_network(client, network)
 
 
@@ -321,7 +321,7 @@ def _start_container(client: DockerClient, run: str, image: str, machine: Machin
         ["sh", "-c", _FIRST_PROCESS],
         name=machine.container,
         hostname=machine.node,
-        labels={RUN: run},  # without an owner, so that no harness removes them
+        labels={RUN_LABEL: run},  # without an owner, so that no harness removes them
         cap_drop=["ALL"],
         cap_add=_CAPABILITIES,
         network=run,
@@ -345,13 +345,13 @@ def _of_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
 async def _image() -> str:
     """Return the tag of an image with sshd, after building it if necessary."""
     engine = DockerEngine()
-    base = await base_image(engine, print, None)
+    base = await ensure_base_image(engine, print, None)
     context = {"Dockerfile": _DOCKERFILE.encode()}
-    tag = f"splitbrain-sshd:{digest(context, str(await image_id(engine, base)))}"
+    tag = f"splitbrain-sshd:{context_digest(context, str(await image_id(engine, base)))}"
     if not await image_id(engine, tag):
 
         def build(client: DockerClient) -> None:
-            file = io.BytesIO(archive(context))
+            file = io.BytesIO(archive_context(context))
             client.images.build(fileobj=file, custom_context=True, buildargs={"BASE_IMAGE": base}, tag=tag, rm=True)
 
         await engine.call(f"build {tag}", build, _BUILD_DEADLINE_S)

@@ -16,7 +16,7 @@ from splitbrain.harness.environments.base import FaultActions
 from splitbrain.harness.nemesis.fault import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.run import runner
-from splitbrain.harness.undo_log import FileLedger
+from splitbrain.harness.undo_log import FileUndoLog
 
 STEPS = ("before-entry", "after-entry", "after-apply", "after-evidence", "after-undo", "before-strike")
 
@@ -29,16 +29,16 @@ def reached(step: str) -> None:
             signal.pause()
 
 
-class StoppingLedger(FileLedger):
-    def enter(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
+class StoppingLedger(FileUndoLog):
+    def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
         reached("before-entry")
-        number = super().enter(fault, resolved, description)
+        number = super().record_fault(fault, resolved, description)
         reached("after-entry")
         return number
 
-    def strike(self, number: int) -> None:
+    def mark_undone(self, number: int) -> None:
         reached("before-strike")
-        super().strike(number)
+        super().mark_undone(number)
 
 
 def make_stopping(injection: type[Injection]) -> None:
@@ -65,9 +65,9 @@ def make_stopping(injection: type[Injection]) -> None:
 
 
 def main() -> None:
-    if "local" in sys.argv and not namespace.inside():
+    if "local" in sys.argv and not namespace.is_inside():
         sys.exit(namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
-    runner.FileLedger = StoppingLedger
+    runner.FileUndoLog = StoppingLedger
     for injection in Injection.__subclasses__():
         make_stopping(injection)
     sys.exit(cli.call(sys.argv[3:]))

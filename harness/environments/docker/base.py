@@ -1,4 +1,4 @@
-"""What the environments on a Docker Engine share: the engine, and the ways to each node and to its agent."""
+"""The base class of Docker environments: holds the engine, each node's endpoint, and the channel to its agent."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ def agent_container(token: str, node: Node) -> str:
 
 
 class EngineEnvironment(AgentEnvironment):
-    """Nodes in containers. A subclass creates those of the agents, and fills `_reachable_at`."""
+    """Nodes in containers. A subclass creates the agents' containers and fills `_endpoints`."""
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401 - those of the base class
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base class
         super().__init__(*arguments, **options)
         self._engine = engine.DockerEngine()
-        self._reachable_at: dict[Node, tuple[str, int]] = {}
+        self._endpoints: dict[Node, tuple[str, int]] = {}
 
     @classmethod
-    def unavailable(cls) -> str | None:
-        return engine.unavailable()
+    def why_unavailable(cls) -> str | None:
+        return engine.why_unavailable()
 
     def address(self, node: Node) -> tuple[str, int]:
-        return self._reachable_at[node]
+        return self._endpoints[node]
 
-    def _container(self, node: Node) -> str:
+    def _agent_container(self, node: Node) -> str:
         return agent_container(self._token, node)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
-        open_channel = partial(containers.ExecChannel, container=self._container(node), command=command)
+        open_channel = partial(containers.ExecChannel, container=self._agent_container(node), command=command)
         return await self._engine.open(f"reach the agent of {node}", open_channel)

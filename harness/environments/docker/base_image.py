@@ -1,4 +1,4 @@
-"""The image that node images are built on: one that exists, one from a registry, or one made with debootstrap."""
+"""The base of node images: an existing image, one from a registry, or one built with debootstrap."""
 
 from __future__ import annotations
 
@@ -12,44 +12,44 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.concurrency import reporting, run_program
+from splitbrain.harness.environments.concurrency import report_progress, run_program
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.owner import LABEL
-from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:
     from docker import DockerClient
 
-VARIABLE = "SPLITBRAIN_BASE_IMAGE"
+BASE_IMAGE_VARIABLE = "SPLITBRAIN_BASE_IMAGE"
 PYTHON_IMAGE = f"python:{sys.version_info.major}.{sys.version_info.minor}-slim-bookworm"
-OWN_IMAGE = "splitbrain-base:bookworm"
+BOOTSTRAPPED_IMAGE = "splitbrain-base:bookworm"
 PACKAGES = ("python3", "iptables", "iproute2", "libfaketime")
 _SUITE = "bookworm"
 _PREFIX = "splitbrain-base-"
 # debootstrap and its children die with the harness, and leave no /proc mounted in the scratch directory.
-_SUPERVISED = ("setpriv", "--pdeathsig=KILL", "unshare", "--mount-proc", "--pid", "--fork", "--kill-child")
+_DIE_WITH_PARENT = ("setpriv", "--pdeathsig=KILL", "unshare", "--mount-proc", "--pid", "--fork", "--kill-child")
 _REGISTRY_DEADLINE_S = 10.0
 _PULL_DEADLINE_S = 300.0
 _STEP_DEADLINE_S = 600.0
 
 
-async def base_image(engine: DockerEngine, say: Callable[[str], None], wanted: str | None) -> str:
+async def ensure_base_image(engine: DockerEngine, say: Callable[[str], None], requested: str | None) -> str:
     """Return the name of a Debian image that the engine has, pulling or building it if necessary.
 
-    That is `wanted` if given; else an existing one; else one from a registry; else one made with debootstrap.
+    The order of preference is `requested`, an existing image, an image from a registry, and debootstrap.
     """
-    if wanted:
-        await require_image(engine, say, wanted)
-        return wanted
-    for name in (PYTHON_IMAGE, OWN_IMAGE):
+    if requested:
+        await require_image(engine, say, requested)
+        return requested
+    for name in (PYTHON_IMAGE, BOOTSTRAPPED_IMAGE):
         if await image_id(engine, name):
             return name
     try:
         await _pull(engine, say, PYTHON_IMAGE)
     except EnvironmentFailure as error:
         await _bootstrap(engine, say, str(error))
-        return OWN_IMAGE
+        return BOOTSTRAPPED_IMAGE
     return PYTHON_IMAGE
 
 
@@ -80,34 +80,36 @@ async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> 
     """Pull the image, after a request that fails quickly if there is no registry."""
     from docker.errors import NotFound
 
-    def ask(client: DockerClient) -> None:
-        with suppress(NotFound):  # Podman does not know this request
+    def check_registry(client: DockerClient) -> None:
+        with suppress(NotFound):  # Podman does not support this request
             client.images.get_registry_data(name)
 
-    await engine.call("ask a registry", ask, deadline_s=_REGISTRY_DEADLINE_S)
-    async with reporting(say, f"pulling {name}"):
+    await engine.call("ask a registry", check_registry, deadline_s=_REGISTRY_DEADLINE_S)
+    async with report_progress(say, f"pulling {name}"):
         await engine.call(f"pull {name}", lambda client: client.images.pull(name).id, deadline_s=_PULL_DEADLINE_S)
 
 
-async def _bootstrap(engine: DockerEngine, say: Callable[[str], None], no_registry: str) -> None:
+async def _bootstrap(engine: DockerEngine, say: Callable[[str], None], pull_error: str) -> None:
     """Make the base image from Debian packages."""
-    if obstacle := _obstacle():
+    if obstacle := _why_cannot_bootstrap():
         raise UsageError(
-            f"no base image: {PYTHON_IMAGE} cannot be pulled ({no_registry}), and making one {obstacle}; "
-            f"or set {VARIABLE} to a Debian image with Python"
+            f"no base image: {PYTHON_IMAGE} cannot be pulled ({pull_error}), and making one {obstacle}; "
+            f"or set {BASE_IMAGE_VARIABLE} to a Debian image with Python"
         )
-    say(f"no registry answers ({no_registry})")
+    say(f"no registry answers ({pull_error})")
     remove_abandoned(_PREFIX, say)
-    scratch = Scratch(_PREFIX)
+    scratch = ScratchDirectory(_PREFIX)
     try:
-        async with reporting(say, "building a base image with debootstrap (once, takes about a minute)"):
-            archive = await _debian(scratch.path)
-            await engine.call("import the base image", partial(_import, archive=archive), deadline_s=_STEP_DEADLINE_S)
+        async with report_progress(say, "building a base image with debootstrap (once, takes about a minute)"):
+            archive = await _build_debian_archive(scratch.path)
+            await engine.call(
+                "import the base image", partial(_import_archive, archive=archive), deadline_s=_STEP_DEADLINE_S
+            )
     finally:
         await asyncio.to_thread(scratch.remove)
 
 
-def _obstacle() -> str | None:
+def _why_cannot_bootstrap() -> str | None:
     """Return why debootstrap cannot be used."""
     if os.geteuid() != 0:
         return "needs root"
@@ -116,19 +118,19 @@ def _obstacle() -> str | None:
     return None
 
 
-async def _debian(directory: Path) -> Path:
+async def _build_debian_archive(directory: Path) -> Path:
     """Return a tar archive of a minimal Debian with the packages that a node needs."""
     root, archive = directory / "root", directory / "base.tar"
     debootstrap = ["debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", _SUITE, str(root)]
-    await run_program(*_SUPERVISED, *debootstrap, deadline_s=_STEP_DEADLINE_S)
+    await run_program(*_DIE_WITH_PARENT, *debootstrap, deadline_s=_STEP_DEADLINE_S)
     excluded = ("./var/cache/apt/*.bin", "./var/cache/apt/archives/*.deb", "./var/lib/apt/lists/*")
     tar = ["tar", "-C", str(root), "-cf", str(archive), *(f"--exclude={path}" for path in excluded), "."]
     await run_program(*tar, deadline_s=_STEP_DEADLINE_S)
     return archive
 
 
-def _import(client: DockerClient, archive: Path) -> None:
-    repository, _, tag = OWN_IMAGE.partition(":")
+def _import_archive(client: DockerClient, archive: Path) -> None:
+    repository, _, tag = BOOTSTRAPPED_IMAGE.partition(":")
     client.api.import_image_from_file(
         str(archive), repository=repository, tag=tag, changes=[f"LABEL {LABEL}.image=base"]
     )

@@ -1,6 +1,7 @@
-"""Containers that the engine starts, kills and pauses as a whole: blocking calls of the Docker SDK, given a client.
+"""Start, kill and pause whole containers. Each function is a blocking call of the Docker SDK.
 
-Nothing is known of what is inside, so no signal can be sent from there, and process 1 would ignore some of them.
+The engine does this, because the image's content is unknown: it may have no tool to send signals, and its process 1
+would ignore some signals from inside the container.
 """
 
 from __future__ import annotations
@@ -11,17 +12,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.agent.measurements import CpuQuota
-from splitbrain.harness.agent.supervisor import MOST_LOG_BYTES, shorten_log
+from splitbrain.harness.agent.supervisor import MAX_LOG_BYTES, shorten_log
 
 if TYPE_CHECKING:
     from docker import DockerClient
 
-_STOP_S = 10
+_STOP_TIMEOUT_S = 10
 
 
 @dataclass(frozen=True, slots=True)
-class ProgramSpec:
-    """A container without a network of its own: it joins that of `pod`, and has its volumes."""
+class NodeContainerSpec:
+    """A container that shares the network and the volumes of the container `pod`."""
 
     name: str
     image: str
@@ -32,7 +33,7 @@ class ProgramSpec:
     labels: Mapping[str, str]
 
 
-def create_program(client: DockerClient, spec: ProgramSpec) -> None:
+def create_node_container(client: DockerClient, spec: NodeContainerSpec) -> None:
     """Create the container, with the image's own entry point, command and user where the spec has none."""
     client.containers.create(
         spec.image,
@@ -47,7 +48,7 @@ def create_program(client: DockerClient, spec: ProgramSpec) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class ProgramState:
+class ContainerState:
     """The state of a container; `pid` is that of its first process on the engine's machine."""
 
     pid: int | None
@@ -56,11 +57,11 @@ class ProgramState:
     """128 + N after signal N. None while it runs, and before its first start."""
 
 
-def state_of(client: DockerClient, name: str) -> ProgramState:
+def inspect_state(client: DockerClient, name: str) -> ContainerState:
     """Return the state of the container."""
     state = client.api.inspect_container(name)["State"]
     has_ended = not state["Pid"] and state["Status"] != "created"
-    return ProgramState(state["Pid"] or None, state["Paused"], state["ExitCode"] if has_ended else None)
+    return ContainerState(state["Pid"] or None, state["Paused"], state["ExitCode"] if has_ended else None)
 
 
 def start(client: DockerClient, name: str) -> None:
@@ -86,23 +87,23 @@ def kill(client: DockerClient, name: str) -> bool:
 def stop(client: DockerClient, name: str) -> None:
     """Stop the container with its own stop signal, and kill it if that takes too long."""
     resume(client, name)
-    client.api.stop(name, timeout=_STOP_S)
+    client.api.stop(name, timeout=_STOP_TIMEOUT_S)
 
 
 def pause(client: DockerClient, name: str) -> bool:
     """Freeze everything in the container, and return whether it was running."""
-    if not (state := state_of(client, name)).paused and state.pid:
+    if not (state := inspect_state(client, name)).paused and state.pid:
         client.api.pause(name)
     return state.pid is not None
 
 
 def resume(client: DockerClient, name: str) -> None:
     """Let the container continue, if it is paused."""
-    if state_of(client, name).paused:
+    if inspect_state(client, name).paused:
         client.api.unpause(name)
 
 
-def cpu_quota(client: DockerClient, name: str) -> CpuQuota:
+def read_cpu_quota(client: DockerClient, name: str) -> CpuQuota:
     """Return the CPU quota of the container, and for how long it has been throttled."""
     limits: dict[str, Any] = client.api.inspect_container(name)["HostConfig"]
     statistics: dict[str, Any] = client.api.stats(name, stream=False, one_shot=True)
@@ -116,11 +117,11 @@ def save_log(client: DockerClient, name: str, target: Path) -> None:
     with target.open("ab", buffering=0) as file:
         for chunk in client.api.logs(name, stream=True, follow=False):
             file.write(chunk)
-            if file.tell() > MOST_LOG_BYTES:
+            if file.tell() > MAX_LOG_BYTES:
                 shorten_log(target)
 
 
-def last_line(client: DockerClient, name: str) -> str | None:
+def last_log_line(client: DockerClient, name: str) -> str | None:
     """Return the last line that the container printed; None if it printed nothing."""
     lines = client.api.logs(name, tail=1).decode(errors="replace").split("\n")
     return next((line.strip() for line in reversed(lines) if line.strip()), None)

@@ -1,6 +1,6 @@
-"""Calls to the Docker Engine, each with a deadline and with the SDK's exceptions translated.
+"""Calls to the Docker Engine, with deadlines and with the SDK's exceptions translated.
 
-Not responsible for what is asked. Each call has its own client, because it has its own thread.
+Each call runs in its own thread, and therefore has its own client.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
-from splitbrain.harness.environments.concurrency import in_thread
+from splitbrain.harness.environments.concurrency import run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 
 if TYPE_CHECKING:
@@ -30,60 +30,66 @@ class DockerEngine:
 
     def __init__(self) -> None:
         self._version: str | None = None  # None: negotiate the API version, which takes one more request
-        self._creating: dict[object, str] = {}
+        self._pending_creations: dict[object, str] = {}
 
     @property
-    def unanswered(self) -> str:
-        """Return what was requested but never confirmed, and so may still be created; empty if nothing."""
-        return ", ".join(sorted(self._creating.values()))
+    def unconfirmed_calls(self) -> str:
+        """The creation requests that the engine has not confirmed, and may still carry out; empty if there are none."""
+        return ", ".join(sorted(self._pending_creations.values()))
 
     async def call(
-        self, what: str, work: Callable[[DockerClient], T], deadline_s: float = _DEADLINE_S, creates: bool = False
+        self,
+        description: str,
+        work: Callable[[DockerClient], T],
+        deadline_s: float = _DEADLINE_S,
+        creates: bool = False,
     ) -> T:
         """Return what `work` returns. Raises `EnvironmentFailure` if the engine refuses or does not answer in time.
 
-        `creates`: the call creates something that stays (see `unanswered`).
+        `creates`: the call creates something that stays (see `unconfirmed_calls`).
 
         A cancelled caller still waits for the call: a container created after the teardown would stay for ever.
         """
 
-        def ask(client: DockerClient) -> T:
+        def call_and_close(client: DockerClient) -> T:
             with closing(client):
                 return work(client)
 
-        return await self.open(what, self._recorded(what, ask) if creates else ask, deadline_s)
+        return await self.open(
+            description, self._track_creation(description, call_and_close) if creates else call_and_close, deadline_s
+        )
 
-    def _recorded(self, what: str, work: Callable[[DockerClient], T]) -> Callable[[DockerClient], T]:
-        """Return the same call, listed as unanswered while it runs, and for good if the engine lets it time out."""
+    def _track_creation(self, description: str, work: Callable[[DockerClient], T]) -> Callable[[DockerClient], T]:
+        """Wrap `work` so that it is listed in `unconfirmed_calls` while it runs, and permanently if it times out."""
         from requests.exceptions import Timeout
 
-        def recorded(client: DockerClient) -> T:
+        def run_tracked(client: DockerClient) -> T:
             call = object()
-            self._creating[call] = what
+            self._pending_creations[call] = description
             try:
                 created = work(client)
             except Timeout:
                 raise
             except BaseException:
-                self._creating.pop(call)
+                self._pending_creations.pop(call)
                 raise
-            self._creating.pop(call)
+            self._pending_creations.pop(call)
             return created
 
-        return recorded
+        return run_tracked
 
-    async def open(self, what: str, make: Callable[[DockerClient], T], deadline_s: float = _DEADLINE_S) -> T:
-        """Return what `make` returns, which keeps its client and has to close it. Raises as `call` does."""
+    async def open(self, description: str, make: Callable[[DockerClient], T], deadline_s: float = _DEADLINE_S) -> T:
+        """Return the result of `make`, which takes ownership of its client and must close it. Raises as `call` does."""
         from docker.errors import DockerException
 
         try:
-            return await in_thread("docker", lambda: make(self._client(deadline_s)), deadline_s)
+            return await run_in_thread("docker", lambda: make(self._new_client(deadline_s)), deadline_s)
         except TimeoutError as error:
-            raise EnvironmentFailure(f"docker: {what}: no answer within {deadline_s:.0f} s") from error
+            raise EnvironmentFailure(f"docker: {description}: no answer within {deadline_s:.0f} s") from error
         except (DockerException, OSError) as error:
-            raise EnvironmentFailure(f"docker: {what}: {first_line(error)}") from error
+            raise EnvironmentFailure(f"docker: {description}: {first_line(error)}") from error
 
-    def _client(self, timeout_s: float) -> DockerClient:
+    def _new_client(self, timeout_s: float) -> DockerClient:
         client = _connect(max(1, int(timeout_s)), self._version)
         self._version = client.api.api_version
         return client
@@ -94,7 +100,7 @@ def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
     from docker import from_env
     from docker.constants import MINIMUM_DOCKER_API_VERSION
 
-    if version is None:  # the SDK would ask by itself, but before it can be told to ignore the variables below
+    if version is None:  # the SDK would negotiate by itself, but before `trust_env` can be turned off
         with closing(_connect(timeout_s, MINIMUM_DOCKER_API_VERSION)) as first:
             # As the docker command does. Podman takes seconds for /version, since it asks the package manager.
             ping = first.api.get(f"{first.api.base_url}/_ping", timeout=timeout_s)
@@ -106,17 +112,19 @@ def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
 
 def machine_address() -> str:
     """Return the address of the engine's machine, where it publishes ports. Blocks on the resolver."""
-    named = os.environ.get("DOCKER_HOST", "")
-    url = urlsplit(named if "://" in named else f"tcp://{named}")
+    docker_host = os.environ.get("DOCKER_HOST", "")
+    url = urlsplit(docker_host if "://" in docker_host else f"tcp://{docker_host}")
     if url.scheme not in ("tcp", "http", "https", "ssh") or url.hostname in (None, "0.0.0.0", "::1"):
         return LOOPBACK
     try:
         return socket.gethostbyname(str(url.hostname))
     except OSError as error:
-        raise UsageError(f"DOCKER_HOST={named}: {url.hostname} has no IPv4 address: name the engine by one") from error
+        raise UsageError(
+            f"DOCKER_HOST={docker_host}: {url.hostname} has no IPv4 address: name the engine by one"
+        ) from error
 
 
-def unavailable() -> str | None:
+def why_unavailable() -> str | None:
     """Return in one line why no engine can be used, with the next step; None if one answers."""
     try:
         # The folder `docker` of a checkout can be imported too, so the name alone proves nothing.
@@ -132,11 +140,11 @@ def unavailable() -> str | None:
     return None
 
 
-def identity() -> str | None:
-    """Return which engine answers; None if none does or it has no stable identity.
+def engine_identity() -> str | None:
+    """Return a string that identifies the engine; None if no engine responds or it has no stable identity.
 
-    The data directory is part of it, because several engines on one machine may share the machine's id. Podman has no
-    identity: it returns a new id for each request.
+    The string includes the data directory, because several engines on one machine may share the machine's id. Podman
+    has no stable identity: it returns a new id for each request.
     """
     from docker.errors import DockerException
 
@@ -148,19 +156,19 @@ def identity() -> str | None:
     return f"{first['ID']} ({first['DockerRootDir']})" if first["ID"] and first["ID"] == second["ID"] else None
 
 
-async def require(wanted: str | None, host: str | None) -> None:
+async def require_engine(expected_identity: str | None, host: str | None) -> None:
     """Raise `EnvironmentFailure` unless the engine with that identity answers; `host` was DOCKER_HOST at that time."""
-    if (reason := await asyncio.to_thread(unavailable)) is not None:
+    if (reason := await asyncio.to_thread(why_unavailable)) is not None:
         raise EnvironmentFailure(reason)
-    if wanted is not None and wanted != await asyncio.to_thread(identity):
+    if expected_identity is not None and expected_identity != await asyncio.to_thread(engine_identity):
         remedy = f"set DOCKER_HOST={host}" if host else "unset DOCKER_HOST"
-        raise EnvironmentFailure(f"it ran on the engine {wanted}, but another one answers: {remedy}")
+        raise EnvironmentFailure(f"it ran on the engine {expected_identity}, but another one answers: {remedy}")
 
 
 def _root_cause(error: BaseException) -> str:
     """Return the first cause: the SDK wraps a refused connection three times."""
-    while (earlier := error.__cause__ or error.__context__) is not None:
-        error = earlier
+    while (cause := error.__cause__ or error.__context__) is not None:
+        error = cause
     return getattr(error, "strerror", None) or first_line(error)
 
 

@@ -15,11 +15,11 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.concurrency import reporting
-from splitbrain.harness.environments.docker.base_image import base_image, image_id
+from splitbrain.harness.environments.concurrency import report_progress
+from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.owner import RUN, Owner
-from splitbrain.harness.environments.node_packages import library, library_version, node_sources
+from splitbrain.harness.environments.docker.owner import RUN_LABEL, Owner
+from splitbrain.harness.environments.node_packages import fetch_msgspec, msgspec_requirement, node_sources
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -28,67 +28,70 @@ NAME = "splitbrain-node"
 _SYSTEM_NAME = "splitbrain-system"
 _REQUEST_DEADLINE_S = 60.0
 _BUILD_DEADLINE_S = 600.0
-_KEPT_S = 24 * 3600
+_RETENTION_S = 24 * 3600
 _DOCKERFILE = "Dockerfile"
-_SITE = "root/opt/splitbrain"
+_SITE_DIRECTORY = "root/opt/splitbrain"
 
 Context = Mapping[str, bytes]
 """A build context: path -> content."""
 
 
-async def node_image(
-    engine: DockerEngine, say: Callable[[str], None], wanted_base: str | None, packages: Sequence[str] = ()
+async def ensure_node_image(
+    engine: DockerEngine, say: Callable[[str], None], requested_base: str | None, packages: Sequence[str] = ()
 ) -> str:
     """Return the tag of the node image, after building it if the engine does not have it.
 
     `packages` are Debian packages to install. The tag is a digest of everything that goes in, so a changed source,
     library or base image gets a new one.
     """
-    base = await base_image(engine, say, wanted_base)
+    base = await ensure_base_image(engine, say, requested_base)
     arguments = {"BASE_IMAGE": base, "PACKAGES": " ".join(packages)}
     base_id = " ".join([str(await image_id(engine, base)), *packages])
-    own = {
-        _DOCKERFILE: _recipe(_DOCKERFILE),
-        **_under("root/usr/local/bin", {"init": _recipe("init")}),
-        **_under(_SITE, node_sources()),
+    sources = {
+        _DOCKERFILE: _read_build_file(_DOCKERFILE),
+        **_prefix_paths("root/usr/local/bin", {"init": _read_build_file("init")}),
+        **_prefix_paths(_SITE_DIRECTORY, node_sources()),
     }
-    tag = f"{NAME}:{digest(own, f'{base_id} {library_version()}')}"
+    tag = f"{NAME}:{context_digest(sources, f'{base_id} {msgspec_requirement()}')}"
     if not await image_id(engine, tag):
-        async with reporting(say, f"building {tag} on {' with '.join([base, *packages])}"):
-            system = await _system_image(engine, arguments, base_id)
-            context = {**own, **_under(_SITE, await library(await _abi(engine, system)))}
+        async with report_progress(say, f"building {tag} on {' with '.join([base, *packages])}"):
+            system = await _ensure_system_image(engine, arguments, base_id)
+            context = {
+                **sources,
+                **_prefix_paths(_SITE_DIRECTORY, await fetch_msgspec(await _query_python_abi(engine, system))),
+            }
             await _build(engine, context, arguments, tag)
-        remove = partial(remove_superseded, tag=tag, before_s=time.time() - _KEPT_S)
+        remove = partial(remove_superseded, tag=tag, before_s=time.time() - _RETENTION_S)
         if removed := await engine.call("look for superseded images", remove, deadline_s=_REQUEST_DEADLINE_S):
             say(f"removed superseded images: {', '.join(removed)}")
     return tag
 
 
-async def _system_image(engine: DockerEngine, arguments: dict[str, str], base_id: str) -> str:
+async def _ensure_system_image(engine: DockerEngine, arguments: dict[str, str], base_id: str) -> str:
     """Return the tag of the first build stage: the base image with Debian packages, which decide on the Python."""
-    context = {_DOCKERFILE: _recipe(_DOCKERFILE)}
-    tag = f"{_SYSTEM_NAME}:{digest(context, base_id)}"
+    context = {_DOCKERFILE: _read_build_file(_DOCKERFILE)}
+    tag = f"{_SYSTEM_NAME}:{context_digest(context, base_id)}"
     if not await image_id(engine, tag):
         await _build(engine, context, arguments, tag, target="system")
     return tag
 
 
-async def _abi(engine: DockerEngine, image: str) -> str:
+async def _query_python_abi(engine: DockerEngine, image: str) -> str:
     """Return the ABI of the image's Python, such as cpython-311-x86_64-linux-gnu."""
-    question = ["python3", "-c", "import sysconfig; print(sysconfig.get_config_var('SOABI'))"]
+    command = ["python3", "-c", "import sysconfig; print(sysconfig.get_config_var('SOABI'))"]
 
-    def ask(client: DockerClient) -> str:
-        labels = Owner.current().labels() | {RUN: f"{NAME}-{secrets.token_hex(4)}"}
-        answer: bytes = client.containers.run(image, question, remove=True, network_mode="none", labels=labels)
-        return answer.decode().strip()
+    def run_command(client: DockerClient) -> str:
+        labels = Owner.current().labels() | {RUN_LABEL: f"{NAME}-{secrets.token_hex(4)}"}
+        output: bytes = client.containers.run(image, command, remove=True, network_mode="none", labels=labels)
+        return output.decode().strip()
 
-    return await engine.call(f"ask the Python of {image}", ask, deadline_s=_REQUEST_DEADLINE_S)
+    return await engine.call(f"ask the Python of {image}", run_command, deadline_s=_REQUEST_DEADLINE_S)
 
 
 async def _build(engine: DockerEngine, context: Context, arguments: dict[str, str], tag: str, target: str = "") -> None:
     def build(client: DockerClient) -> None:
         client.images.build(
-            fileobj=io.BytesIO(archive(context)),
+            fileobj=io.BytesIO(archive_context(context)),
             custom_context=True,
             buildargs=arguments,
             target=target,
@@ -109,18 +112,18 @@ def remove_superseded(client: DockerClient, tag: str, before_s: float) -> list[s
 
     removed = []
     for image in client.api.images(name=NAME):
-        for old in image["RepoTags"] or []:
-            if old == tag or image["Created"] >= before_s:
+        for old_tag in image["RepoTags"] or []:
+            if old_tag == tag or image["Created"] >= before_s:
                 continue
             try:
-                client.api.remove_image(old)
+                client.api.remove_image(old_tag)
             except APIError:  # in use by a container, or just removed by another harness
                 continue
-            removed.append(old)
+            removed.append(old_tag)
     return removed
 
 
-def digest(context: Context, salt: str) -> str:
+def context_digest(context: Context, salt: str) -> str:
     """Return twelve hexadecimal digits that depend on every path and byte of `context`, on `salt`, and nothing else."""
     state = hashlib.sha256(salt.encode())
     for path, content in sorted(context.items()):
@@ -129,7 +132,7 @@ def digest(context: Context, salt: str) -> str:
     return state.hexdigest()[:12]
 
 
-def archive(context: Context) -> bytes:
+def archive_context(context: Context) -> bytes:
     """Return the context as an uncompressed tar archive, in which files without a suffix are executable."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
@@ -141,12 +144,12 @@ def archive(context: Context) -> bytes:
     return buffer.getvalue()
 
 
-def _recipe(name: str) -> bytes:
+def _read_build_file(name: str) -> bytes:
     """Return a file of docker/, which is beside the package in a checkout and inside it in a wheel."""
-    here = Path(__file__).resolve()  # in a checkout the package is reached through a symlink
-    folder = next(path for path in (here.with_name("image"), here.parents[3] / "docker") if path.is_dir())
+    this_file = Path(__file__).resolve()  # in a checkout the package is reached through a symlink
+    folder = next(path for path in (this_file.with_name("image"), this_file.parents[3] / "docker") if path.is_dir())
     return (folder / name).read_bytes()
 
 
-def _under(folder: str, context: Context) -> Context:
+def _prefix_paths(folder: str, context: Context) -> Context:
     return {f"{folder}/{path}": content for path, content in context.items()}

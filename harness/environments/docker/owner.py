@@ -1,9 +1,9 @@
-"""Which harness process created a Docker resource, and whether that process still exists.
+"""Identify the harness process that created a Docker resource, and tell whether it still exists.
 
-A process id is not enough: ids are reused, and start again after a boot and in each process namespace, such as a
-container's. Together with the start time, the namespace and the boot it is unique on its host. A process in another
-namespace cannot be seen from here and must not be taken for dead; only its ledger tells that its run has ended, because
-a living run keeps it locked (`harness.undo_log`).
+A process id is not enough: ids are reused, and restart after a boot and in each PID namespace, such as a container's.
+Together with the start time, the namespace and the boot id it is unique on its host. A process in another namespace is
+invisible from here and must not be treated as dead. Only its undo log shows that its run has ended, because a live run
+keeps the log locked (`harness.undo_log`).
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 
-from splitbrain.harness.agent.process import state_of
+from splitbrain.harness.agent.process import read_process_state
 from splitbrain.harness.environments.realtime import boot_id
 
 LABEL = "splitbrain"
-RUN = f"{LABEL}.run"
+RUN_LABEL = f"{LABEL}.run"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +36,12 @@ class Owner:
         return cls(os.uname().nodename, boot_id(), _namespace(), pid, _start_time(pid) or "")
 
     @classmethod
-    def of(cls, labels: Mapping[str, str]) -> Owner:
+    def from_labels(cls, labels: Mapping[str, str]) -> Owner:
         """Return the owner that `labels` name. A missing label becomes an empty field, which matches no host."""
         return cls(*(labels.get(f"{LABEL}.{field.name}", "") for field in fields(cls)))
 
     def labels(self) -> dict[str, str]:
-        """Return the labels by which `of` recognises this owner."""
+        """Return the labels by which `from_labels` recognises this owner."""
         return {f"{LABEL}.{name}": value for name, value in asdict(self).items()}
 
     def is_dead(self) -> bool:
@@ -60,5 +60,5 @@ def _namespace() -> str:
 
 def _start_time(pid: str) -> str | None:
     """Return when the process started, in clock ticks since the boot; None if there is no such process."""
-    state = state_of(int(pid))
+    state = read_process_state(int(pid))
     return None if state is None else str(state.started)

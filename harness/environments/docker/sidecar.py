@@ -1,6 +1,6 @@
-"""Agents in containers of their own that join the network of a container which is not ours: blocking calls of the SDK.
+"""Sidecar containers, which run an agent in the network of a user's container. All calls to the Docker SDK block.
 
-Nothing here changes the other container, except `restore`, which undoes what a run did to it.
+Only `restore`, which undoes the faults of a run, changes the user's container.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from splitbrain.harness.errors import UsageError
 if TYPE_CHECKING:
     from docker import DockerClient
 
-_BESIDE = "splitbrain.beside"
-"""The label of an agent's container that has the id of its neighbour."""
-_KILLED = 128 + 9
-_REMOVE_FILTERS = """
+_TARGET_LABEL = "splitbrain.beside"
+"""The label of a sidecar that holds the id of the container whose network it has joined."""
+_SIGKILL_EXIT_CODE = 128 + 9
+_REMOVE_FILTERS_SCRIPT = """
 import sys
 from splitbrain.harness.agent.filters import Filters
 filters = Filters(sys.argv[1])
@@ -30,92 +30,96 @@ for kind in filters.caught():
 
 
 @dataclass(frozen=True, slots=True)
-class Neighbour:
+class ContainerNetworking:
     """Where a running container can be reached: its address in each network, and its published TCP ports."""
 
     addresses: Mapping[str, str]
     published: Mapping[int, tuple[str, int]]
 
 
-def look(client: DockerClient, name: str) -> Neighbour:
-    """Return where the container is. Raises `UsageError` if it is not running, or has no network of its own."""
+def inspect_networking(client: DockerClient, name: str) -> ContainerNetworking:
+    """Return the container's addresses and ports. Raises `UsageError` if it is not running or has no network of its
+    own.
+    """
     from docker.errors import NotFound
 
     try:
-        found: dict[str, Any] = client.api.inspect_container(name)
+        details: dict[str, Any] = client.api.inspect_container(name)
     except NotFound as error:
         raise UsageError(f"--hosts: there is no container {name}") from error
-    if not found["State"]["Running"] or found["State"]["Paused"]:
+    if not details["State"]["Running"] or details["State"]["Paused"]:
         raise UsageError(f"--hosts: the container {name} is not running: start it first")
-    networks = found["NetworkSettings"]["Networks"] or {}
-    addresses = {network: end["IPAddress"] for network, end in networks.items() if end["IPAddress"]}
+    networks = details["NetworkSettings"]["Networks"] or {}
+    addresses = {network: endpoint["IPAddress"] for network, endpoint in networks.items() if endpoint["IPAddress"]}
     if not addresses:
-        mode = found["HostConfig"]["NetworkMode"]
+        mode = details["HostConfig"]["NetworkMode"]
         raise UsageError(f"--hosts: the container {name} has no network of its own, but the mode {mode}")
-    ports = found["NetworkSettings"]["Ports"] or {}
+    ports = details["NetworkSettings"]["Ports"] or {}
     published = {
-        int(port.partition("/")[0]): (ends[0]["HostIp"], int(ends[0]["HostPort"]))
-        for port, ends in ports.items()
-        if ends and port.endswith("/tcp")
+        int(port.partition("/")[0]): (bindings[0]["HostIp"], int(bindings[0]["HostPort"]))
+        for port, bindings in ports.items()
+        if bindings and port.endswith("/tcp")
     }
-    return Neighbour(addresses, published)
+    return ContainerNetworking(addresses, published)
 
 
-def create_agent(client: DockerClient, name: str, image: str, beside: str, labels: Mapping[str, str]) -> None:
-    """Start an idle container for an agent in the network of the container `beside`."""
+def create_agent(client: DockerClient, name: str, image: str, target: str, labels: Mapping[str, str]) -> None:
+    """Start an idle container for an agent in the network of the container `target`."""
     from docker.types import Mount
 
     client.containers.create(
         image,
         name=name,
-        labels={**labels, _BESIDE: client.api.inspect_container(beside)["Id"]},
+        labels={**labels, _TARGET_LABEL: client.api.inspect_container(target)["Id"]},
         cap_drop=["ALL"],
         cap_add=["NET_ADMIN"],
         security_opt=["no-new-privileges"],
-        network_mode=f"container:{beside}",
+        network_mode=f"container:{target}",
         mounts=[Mount(target=VOLUME, source=None, labels=dict(labels))],
     ).start()
 
 
-def other_agents(client: DockerClient, name: str, agent: str) -> list[str]:
+def list_other_agents(client: DockerClient, name: str, agent: str) -> list[str]:
     """Return the names of the agents beside the container, apart from `agent`."""
     from docker.errors import NotFound
 
     try:
-        label = f"{_BESIDE}={client.api.inspect_container(name)['Id']}"
+        label = f"{_TARGET_LABEL}={client.api.inspect_container(name)['Id']}"
     except NotFound:
         return []
-    found = client.api.containers(all=True, filters={"label": label})
-    return sorted({one["Names"][0].lstrip("/") for one in found} - {agent})
+    sidecars = client.api.containers(all=True, filters={"label": label})
+    return sorted({sidecar["Names"][0].lstrip("/") for sidecar in sidecars} - {agent})
 
 
-def join_again(client: DockerClient, name: str) -> None:
-    """Move an agent's container to the network that its neighbour has since it was started again."""
+def rejoin_network(client: DockerClient, name: str) -> None:
+    """Restart a sidecar, so that it joins the new network namespace of its restarted target."""
     client.api.restart(name, timeout=1)
 
 
 def restore(client: DockerClient, agent: str, prefix: str, name: str) -> list[str]:
-    """Undo what was done to the container, remove that of its agent, and return a line for each change."""
+    """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change."""
     from docker.errors import NotFound
 
-    done = []
+    changes = []
     with suppress(NotFound):  # it was never created, or has been removed before
-        if container_control.state_of(client, agent).pid:
-            code, output = client.containers.get(agent).exec_run(["python3", "-P", "-c", _REMOVE_FILTERS, prefix])
+        if container_control.inspect_state(client, agent).pid:
+            code, output = client.containers.get(agent).exec_run(
+                ["python3", "-P", "-c", _REMOVE_FILTERS_SCRIPT, prefix]
+            )
             if code:
                 raise OSError(f"the packet filters of {name} cannot be removed: {output!r}")
         remove_container(client, agent)
-        done.append(f"removed {agent}")
+        changes.append(f"removed {agent}")
     try:
         state: dict[str, Any] = client.api.inspect_container(name)["State"]
     except NotFound:
-        return done
-    if other_agents(client, name, agent):  # then its state is the work of their run
-        return done
+        return changes
+    if list_other_agents(client, name, agent):  # then the other run is responsible for its state
+        return changes
     if state["Paused"]:
         client.api.unpause(name)
-        done.append(f"resumed {name}")
-    elif not state["Running"] and state["ExitCode"] == _KILLED and not state["OOMKilled"]:
+        changes.append(f"resumed {name}")
+    elif not state["Running"] and state["ExitCode"] == _SIGKILL_EXIT_CODE and not state["OOMKilled"]:
         client.api.start(name)
-        done.append(f"started {name}")
-    return done
+        changes.append(f"started {name}")
+    return changes

@@ -1,9 +1,9 @@
-"""Nodes that are whole containers, of any image: it needs neither Python, nor iptables, nor a shell.
+"""Nodes that are whole containers of any image, which needs neither Python, nor iptables, nor a shell.
 
     container of the agent ── one network namespace ── container of the node
 
-An agent runs beside each node, in a container that shares its network, and does to packets what agents do everywhere.
-All else is done by the engine, which reaches every process of a container, even its first one.
+The agent runs in a container that shares the node's network, and injects network faults as usual. All other faults go
+through the engine, which can signal every process of a container, even process 1.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurements import CpuQuota, Ending, Listener, PortUse
-from splitbrain.harness.agent.process_tree import ending
+from splitbrain.harness.agent.measurements import CpuQuota, Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.process_tree import decode_exit_status
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LOG = "node.log"
+_LOG_FILE = "node.log"
 _DEADLINE_S = 30.0
 
 
-class WholeContainers(EngineEnvironment):
-    """What is done to the containers of nodes. A subclass provides them, and the agents beside them."""
+class UnmodifiedImageEnvironment(EngineEnvironment):
+    """Injects faults into whole containers. A subclass provides the containers of the nodes and of their agents."""
 
     capabilities = frozenset(
         {
@@ -42,65 +42,75 @@ class WholeContainers(EngineEnvironment):
         }
     )
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401 - those of the other base class
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
         super().__init__(*arguments, **options)
-        self._ended: set[Node] = set()
-        """The nodes whose containers the harness has ended, or that are known to have ended by themselves."""
-        self._endings: dict[Node, list[Ending]] = {}
+        self._known_stopped: set[Node] = set()
+        """The nodes whose containers the harness has stopped or killed, or whose exit has already been recorded."""
+        self._exits: dict[Node, list[ProcessExit]] = {}
 
     @abstractmethod
-    def _program(self, node: Node) -> str:
+    def _node_container(self, node: Node) -> str:
         """Return the name of the node's container."""
 
-    async def _do(self, what: str, node: Node, work: Callable[[DockerClient, str], T]) -> T:
-        return await self._engine.call(f"{what} {node}", lambda client: work(client, self._program(node)), _DEADLINE_S)
+    async def _call_engine(self, action: str, node: Node, work: Callable[[DockerClient, str], T]) -> T:
+        """Call `work(client, container)` for the node's container. `action` describes the call in errors."""
+        return await self._engine.call(
+            f"{action} {node}", lambda client: work(client, self._node_container(node)), _DEADLINE_S
+        )
 
     async def start(self, node: Node) -> None:
-        await self.endings(node)  # which nobody can see any more once it runs again
-        await self._do("start", node, container_control.start)
-        self._ended.discard(node)
+        await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
+        await self._call_engine("start", node, container_control.start)
+        self._known_stopped.discard(node)
 
     async def stop(self, node: Node) -> None:
-        self._ended.add(node)
-        await self._do("stop", node, container_control.stop)
+        self._known_stopped.add(node)
+        await self._call_engine("stop", node, container_control.stop)
 
     async def kill(self, node: Node) -> bool:
-        self._ended.add(node)
-        return await self._do("kill", node, container_control.kill)
+        self._known_stopped.add(node)
+        return await self._call_engine("kill", node, container_control.kill)
 
     async def pause(self, node: Node) -> bool:
-        return await self._do("pause", node, container_control.pause)
+        return await self._call_engine("pause", node, container_control.pause)
 
     async def resume(self, node: Node) -> None:
-        await self._do("resume", node, container_control.resume)
+        await self._call_engine("resume", node, container_control.resume)
 
     async def observe(self, node: Node) -> NodeObservation:
-        seen, state = await super().observe(node), await self._do("look at", node, container_control.state_of)
+        observation, state = (
+            await super().observe(node),
+            await self._call_engine("look at", node, container_control.inspect_state),
+        )
         # The quota is that of the agent's own container.
-        measured = tuple(found for found in seen.measured if not isinstance(found, CpuQuota | PortUse))
-        # The agent sees that somebody listens, but not who does: it shares only the network.
-        listeners = seen.get(PortUse).listeners
+        measured = tuple(
+            measurement for measurement in observation.measured if not isinstance(measurement, CpuQuota | PortUse)
+        )
+        # The agent shares only the network, so it sees the listening socket but not the process that owns it.
+        listeners = observation.get(PortUse).listeners
         if listeners and state.pid:
-            listeners = (Listener(state.pid, self._program(node), is_stopped=state.paused),)
-        return replace(seen, pid=state.pid, paused=state.paused, measured=(PortUse(listeners), *measured))
+            listeners = (Listener(state.pid, self._node_container(node), is_stopped=state.paused),)
+        return replace(observation, pid=state.pid, paused=state.paused, measured=(PortUse(listeners), *measured))
 
-    async def unattended(self, node: Node) -> Sequence[Listener]:
-        return ()  # the agent knows no command, and a container ends with everything in it
+    async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
+        return ()  # all processes of a container exit with its main process
 
-    async def endings(self, node: Node) -> Sequence[Ending]:
-        state = await self._do("look at", node, container_control.state_of)
-        if state.exit_code is not None and node not in self._ended:
-            self._ended.add(node)
-            self._endings.setdefault(node, []).append(ending(0, state.exit_code))
-        return self._endings.get(node, ())
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        state = await self._call_engine("look at", node, container_control.inspect_state)
+        if state.exit_code is not None and node not in self._known_stopped:
+            self._known_stopped.add(node)
+            self._exits.setdefault(node, []).append(decode_exit_status(0, state.exit_code))
+        return self._exits.get(node, ())
 
-    async def last_words(self, node: Node) -> str | None:
+    async def last_log_line(self, node: Node) -> str | None:
         return (
-            None if await self.running(node) else await self._do("read the log of", node, container_control.last_line)
+            None
+            if await self.is_running(node)
+            else await self._call_engine("read the log of", node, container_control.last_log_line)
         )
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
-        if name == _LOG:
-            await self._do("read the log of", node, partial(container_control.save_log, target=target))
+        if name == _LOG_FILE:
+            await self._call_engine("read the log of", node, partial(container_control.save_log, target=target))
         else:
             await super()._fetch_file(node, name, target)

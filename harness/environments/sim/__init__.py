@@ -1,6 +1,6 @@
 """The simulator: a deterministic environment in one process, on virtual time.
 
-Also gives the rest of the harness the bugs that can be built into nodes, since only the simulator may import them.
+It also re-exports the Raft mutants, because only the simulator may import `raft_impl`.
 """
 
 from splitbrain.raft_impl.mutants import MUTANTS

@@ -1,7 +1,7 @@
-"""The harness' own way to simulated nodes, which the simulated world does not notice.
+"""The harness's own connections to simulated nodes, which bypass the simulated network.
 
-A recorded schedule repeats its run only if whoever observes the run changes nothing in it. So what an operator asks
-arrives at once, and neither its way nor that of the answer draws from a random stream.
+A recorded schedule reproduces its run only if observing the run does not change it. So an admin request arrives
+instantly, and neither the request nor its reply consumes random numbers.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.environments.sim.server import SimServer
 
 
-class Operator(SimRuntime, Connections):
-    """Asks nodes for their status, and has them carry out what an operator would."""
+class AdminConnections(SimRuntime, Connections):
+    """Connections for status requests and administrative commands."""
 
     def __init__(self, loop: Loop, network: SimNetwork, servers: Mapping[Node, SimServer]) -> None:
         super().__init__(loop)
@@ -25,13 +25,13 @@ class Operator(SimRuntime, Connections):
         self._servers = servers
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
-        if not self._servers[node].running:
+        if not self._servers[node].is_running:
             raise ConnectFailed(f"{node}: connection refused")
-        return _Question(self._loop, self._network, self._servers[node])
+        return _AdminConnection(self._loop, self._network, self._servers[node])
 
 
-class _Question:
-    """A connection to a node. Who will not answer before it is woken up is not waited for."""
+class _AdminConnection:
+    """A direct connection to a node. A call to a node that is down, paused or cut off fails without waiting."""
 
     def __init__(self, loop: Loop, network: SimNetwork, server: SimServer) -> None:
         self._loop = loop
@@ -40,16 +40,16 @@ class _Question:
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
         server, outcome = self._server, SimFuture()
-        if not server.running or server.paused or self._network.is_deaf(server.name):
+        if not server.is_running or server.paused or self._network.is_cut_from_clients(server.name):
             raise CallFailed(f"{server.name}: no answer")
         server.handle(frame, outcome.offer)
         if not outcome.done():
             self._loop.after(int(timeout_s * 1e9), outcome.offer, None)
-        answer = await outcome
-        if answer is None:
+        reply = await outcome
+        if reply is None:
             raise CallFailed(f"{server.name}: no answer")
-        assert isinstance(answer, bytes)
-        return answer
+        assert isinstance(reply, bytes)
+        return reply
 
     def close(self) -> None:
         """Do nothing: nothing was opened."""

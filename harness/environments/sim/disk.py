@@ -1,7 +1,7 @@
-"""A simulated disk: how long a sync takes, and which faults are in force.
+"""A simulated disk: the duration of syncs, and the active disk faults.
 
-It outlives its node's process. What faults do to writes is left to the faulty file layer of raft_impl, which real nodes
-use as well.
+The disk outlives its node's process. The effect of faults on writes is implemented by the faulty file layer of
+raft_impl, which real nodes use as well.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from splitbrain.raft_impl.storage.memory import MemoryFiles
 
 _SYNC_NS = 200_000
 _SYNC_JITTER_NS = 400_000
-_SLOW_SYNC = 0.01
+_SLOW_SYNC_PROBABILITY = 0.01
 _SLOW_SYNC_NS = 20_000_000
 
 
@@ -28,79 +28,81 @@ class PowerFailedError(Exception):
 
 
 class SimDisk:
-    """One node's disk. `seen` counts what faults did to writes, as the file `*.seen` of a real node does.
+    """One node's disk. `evidence` counts the effects of faults, like the file `*.seen` of a real node.
 
-    One that is always `sound` does without the faulty file layer, which takes some 3 % of a run's time.
+    A `faultless` disk skips the faulty file layer, which takes about 3 % of a run's time.
     """
 
-    def __init__(self, loop: Loop, random: Random, sound: bool) -> None:
-        self.seen = faulty.DiskEvidence()
+    def __init__(self, loop: Loop, random: Random, faultless: bool) -> None:
+        self.evidence = faulty.DiskEvidence()
         self._loop = loop
         self._random = random
-        self._sound = sound
-        self._below = MemoryFiles()
-        self._layer: faulty.FaultyFiles | None = None
-        self._in_force = faulty.DiskSetting()
+        self._is_faultless = faultless
+        self._memory_files = MemoryFiles()
+        self._faulty_files: faulty.FaultyFiles | None = None
+        self._setting = faulty.DiskSetting()
         self._delay_ns = 0
-        self._sync: tuple[int, Callable[[Any], None], Any] | None = None
+        self._pending_sync: tuple[int, Callable[[Any], None], Any] | None = None
 
-    def files(self) -> Files:
-        """Return the disk's files for a new process; what the last one had not written is gone."""
-        if self._sound:
-            return self._below
-        faults = faulty.DiskFaults(lambda: self._in_force, _no_wait, self.seen, _no_report)
-        self._layer = faulty.FaultyFiles(self._below, faults)
-        return self._layer
+    def open_files(self) -> Files:
+        """Return the disk's files for a new process. Writes that the previous process had buffered are lost."""
+        if self._is_faultless:
+            return self._memory_files
+        faults = faulty.DiskFaults(lambda: self._setting, _no_wait, self.evidence, _no_report)
+        self._faulty_files = faulty.FaultyFiles(self._memory_files, faults)
+        return self._faulty_files
 
     def wipe(self) -> None:
         """Remove all files. The process must have ended."""
-        self._below = MemoryFiles()
+        self._memory_files = MemoryFiles()
 
     def set(self, setting: DiskSetting) -> None:
-        """Set the faults in force. A sync in progress takes as long as it would have taken with them from the start."""
-        assert not self._sound or setting == DiskSetting(), "the disk was made without faults"
+        """Set the active faults. A sync in progress is rescheduled as if the new delay had applied from its start."""
+        assert not self._is_faultless or setting == DiskSetting(), "the disk was made without faults"
         # The delay passes in virtual time, before the sync, so the file layer must not add one.
-        self._in_force = faulty.DiskSetting(
+        self._setting = faulty.DiskSetting(
             0.0, setting.sync_error, setting.full, setting.volatile, setting.torn, setting.corrupt, setting.stall_at
         )
         self._delay_ns = int(setting.sync_delay_ms * 1e6)
-        if self._sync is not None:
-            self._loop.at(max(self._loop.now_ns, self._sync[0] + self._delay_ns), self._end, self._sync)
+        if self._pending_sync is not None:
+            self._loop.at(
+                max(self._loop.now_ns, self._pending_sync[0] + self._delay_ns), self._finish_sync, self._pending_sync
+            )
 
     def after_sync(self, action: Callable[[Any], None], argument: object) -> None:
         """Call `action(argument)` when a sync that begins now is done. It replaces a sync that is still in progress."""
-        self.seen.delayed += self._delay_ns > 0
-        duration_ns = self._duration_ns()
-        self._sync = (self._loop.now_ns + duration_ns, action, argument)
-        self._loop.after(duration_ns + self._delay_ns, self._end, self._sync)
+        self.evidence.delayed += self._delay_ns > 0
+        duration_ns = self._random_sync_duration_ns()
+        self._pending_sync = (self._loop.now_ns + duration_ns, action, argument)
+        self._loop.after(duration_ns + self._delay_ns, self._finish_sync, self._pending_sync)
 
     def process_killed(self) -> None:
-        """Lose what a torn disk has not synced, but for some of its pages."""
-        layer, self._layer = self._layer, None
-        if self._in_force.torn:
+        """If the disk tears writes, lose its unsynced data except for some pages."""
+        layer, self._faulty_files = self._faulty_files, None
+        if self._setting.torn:
             if layer is not None:
                 layer.write_down()
             self.lose_power()
 
     def lose_power(self) -> None:
         """Lose all or part of what was not synced, and tear the last write. The process must have ended."""
-        self.seen.lost_bytes += self._below.power_loss(self._random)
+        self.evidence.lost_bytes += self._memory_files.power_loss(self._random)
 
-    def _end(self, sync: tuple[int, Callable[[Any], None], Any]) -> None:
+    def _finish_sync(self, sync: tuple[int, Callable[[Any], None], Any]) -> None:
         due_ns, action, argument = sync
-        if sync is self._sync and self._loop.now_ns >= due_ns + self._delay_ns:
-            self._sync = None
+        if sync is self._pending_sync and self._loop.now_ns >= due_ns + self._delay_ns:
+            self._pending_sync = None
             action(argument)
 
-    def _duration_ns(self) -> int:
-        chance = self._random.random
-        if chance() < _SLOW_SYNC:
-            return int(chance() * _SLOW_SYNC_NS)
-        return _SYNC_NS + int(chance() * _SYNC_JITTER_NS)
+    def _random_sync_duration_ns(self) -> int:
+        uniform = self._random.random
+        if uniform() < _SLOW_SYNC_PROBABILITY:
+            return int(uniform() * _SLOW_SYNC_NS)
+        return _SYNC_NS + int(uniform() * _SYNC_JITTER_NS)
 
 
 def _no_wait(delay_ms: Callable[[], float]) -> None:
-    """Return at once: `after_sync` has already waited in virtual time. Nothing can wait for ever."""
+    """Return at once, since `after_sync` has waited in virtual time. An endless stall becomes a power failure."""
     if delay_ms() == math.inf:
         raise PowerFailedError
 

@@ -1,4 +1,4 @@
-"""The `sim` environment: maps each operation of the contracts to the simulated network, servers and disks."""
+"""The `sim` environment: implements the interfaces of `base` with the simulated network, servers and disks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import ClassVar
 
-from splitbrain.harness.agent.measurements import DiskCounts, Ending, Slowdown
+from splitbrain.harness.agent.measurements import DiskCounts, ProcessExit, Slowdown
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
@@ -25,14 +25,14 @@ from splitbrain.harness.environments.base import (
     Pair,
 )
 from splitbrain.harness.environments.digest import Digest
-from splitbrain.harness.environments.members import Members, successor
-from splitbrain.harness.environments.sim.admin_client import Operator
+from splitbrain.harness.environments.members import Members, next_member_name
+from splitbrain.harness.environments.sim.admin_client import AdminConnections
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.runtime import SimRuntime
-from splitbrain.harness.environments.sim.server import TICK_NS, Answer, SimServer
+from splitbrain.harness.environments.sim.server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.environments.sim.trace import SimTraceFile
-from splitbrain.harness.environments.sim.tuning import SEGMENT_SIZES, SIMULATED
+from splitbrain.harness.environments.sim.tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
@@ -40,13 +40,13 @@ from splitbrain.raft_impl.mutants import UnknownMutantError, find
 from splitbrain.raft_impl.node import NodeConfig
 from splitbrain.raft_impl.trace import TraceRecord
 
-_MS_NS = 1_000_000
+_NS_PER_MS = 1_000_000
 
 
 class SimEnvironment(SimRuntime, Environment):
     """Simulated nodes. `seed` determines everything that happens; traces go to `directory/<node>/trace.jsonl`.
 
-    With `sound_disks`, no fault of disks can be injected.
+    With `sound_disks`, disk faults cannot be injected.
     """
 
     name: ClassVar[str] = "sim"
@@ -73,11 +73,11 @@ class SimEnvironment(SimRuntime, Environment):
         self.servers: dict[Node, SimServer] = {}
         self._traces: list[SimTraceFile] = []
         self._next_connection = 0
-        self._followed: dict[str, Callable[[Node, str, int], None]] = {}
+        self._subscribers: dict[str, Callable[[Node, str, int], None]] = {}
         self.members = Members(self, system)
 
     @classmethod
-    def unavailable(cls) -> str | None:
+    def why_unavailable(cls) -> str | None:
         return None
 
     # -- machines and faults
@@ -89,33 +89,33 @@ class SimEnvironment(SimRuntime, Environment):
             except UnknownMutantError as error:
                 raise UsageError(str(error)) from error
         for node in self.nodes:
-            self.servers[node] = self._server(node)
+            self.servers[node] = self._create_server(node)
         for server in self.servers.values():
-            server.introduce(self.servers.values())
+            server.connect_peers(self.servers.values())
         for server in self.servers.values():
             server.start()
 
-    def _server(self, node: Node) -> SimServer:
+    def _create_server(self, node: Node) -> SimServer:
         trace = SimTraceFile(self._directory / node / "trace.jsonl", self._digest.add)
         self._traces.append(trace)
 
         def add(record: TraceRecord) -> None:
             trace.add(record)
-            if record.kind in self._followed:
-                self._followed[record.kind](node, record.kind, self._loop.now_ns)
+            if record.kind in self._subscribers:
+                self._subscribers[record.kind](node, record.kind, self._loop.now_ns)
 
-        config = self._config(node, self.nodes)
+        config = self._node_config(node, self.nodes)
         return SimServer(config, self._loop, self.network, self._seed, add, self._sound_disks)
 
-    def _config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
-        drawn = {"segment_bytes": Random(f"{self._seed}/segments/{member}").choice(SEGMENT_SIZES)}
+    def _node_config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
+        random_settings = {"segment_bytes": Random(f"{self._seed}/segments/{member}").choice(SEGMENT_SIZES)}
         return NodeConfig(
             member,
             founders,
-            election_ticks=self._system.election_ms * _MS_NS // TICK_NS,
-            heartbeat_ticks=self._system.heartbeat_ms * _MS_NS // TICK_NS,
+            election_ticks=self._system.election_ms * _NS_PER_MS // TICK_NS,
+            heartbeat_ticks=self._system.heartbeat_ms * _NS_PER_MS // TICK_NS,
             mutant=self._system.mutant,
-            **{**SIMULATED, **drawn, **self._system.tuning},  # type: ignore[arg-type]  # checked when the option was parsed
+            **{**SIMULATED_DEFAULTS, **random_settings, **self._system.tuning},  # type: ignore[arg-type]  # checked when the option was parsed
         )
 
     async def teardown(self) -> bool:
@@ -126,7 +126,7 @@ class SimEnvironment(SimRuntime, Environment):
                 trace.close()
         return True
 
-    def remains(self) -> None:
+    def cleanup_record(self) -> None:
         return None
 
     async def start(self, node: Node) -> None:
@@ -136,13 +136,13 @@ class SimEnvironment(SimRuntime, Environment):
         self.servers[node].stop()
 
     async def kill(self, node: Node) -> bool:
-        was_running = self.servers[node].running
+        was_running = self.servers[node].is_running
         self.servers[node].kill()
         return was_running
 
     async def pause(self, node: Node) -> bool:
         self.servers[node].pause()
-        return self.servers[node].running
+        return self.servers[node].is_running
 
     async def resume(self, node: Node) -> None:
         self.servers[node].resume()
@@ -169,7 +169,7 @@ class SimEnvironment(SimRuntime, Environment):
         for node in self.nodes:
             peers = [peer for peer in self.nodes if peer != node]
             self.network.shape(node, peers, traffic.get(node, Traffic()))
-        self.network.loses_requests = any(one != Traffic() for one in traffic.values())
+        self.network.loses_requests = any(shaping != Traffic() for shaping in traffic.values())
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
         self.servers[node].set_clock(setting)
@@ -179,9 +179,9 @@ class SimEnvironment(SimRuntime, Environment):
 
     async def wipe(self, node: Node) -> None:
         server = self.servers[node]
-        server.replace(self._config(successor(server.member), ()))
-        for each in self.servers.values():
-            each.introduce(self.servers.values())
+        server.replace(self._node_config(next_member_name(server.member), ()))
+        for peer in self.servers.values():
+            peer.connect_peers(self.servers.values())
 
     def member(self, node: Node) -> tuple[str, str]:
         return self.servers[node].member, ""
@@ -193,9 +193,9 @@ class SimEnvironment(SimRuntime, Environment):
         return self._digest
 
     async def observe(self, node: Node) -> NodeObservation:
-        server, disk = self.servers[node], self.servers[node].disk.seen
+        server, disk = self.servers[node], self.servers[node].disk.evidence
         return NodeObservation(
-            pid=server.boot if server.running else None,
+            pid=server.boot if server.is_running else None,
             paused=server.paused,
             caught=self.network.caught(node),
             probes=self.network.counts[node].probes,
@@ -208,15 +208,15 @@ class SimEnvironment(SimRuntime, Environment):
         )
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
-        self._followed = dict.fromkeys(kinds, notify)
+        self._subscribers = dict.fromkeys(kinds, notify)
 
-    async def endings(self, node: Node) -> list[Ending]:
-        return self.servers[node].endings
+    async def unexpected_exits(self, node: Node) -> list[ProcessExit]:
+        return self.servers[node].unexpected_exits
 
-    async def last_words(self, node: Node) -> str | None:
+    async def last_log_line(self, node: Node) -> str | None:
         return self.servers[node].error
 
-    async def heard(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
+    async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
         return frozenset(pair for pair in sorted(pairs) if self.network.probe(*pair))
 
     async def fetch(self, directory: Path) -> None:
@@ -232,14 +232,16 @@ class SimEnvironment(SimRuntime, Environment):
     # -- clients
 
     @property
-    def operator(self) -> Operator:
-        return Operator(self._loop, self.network, self.servers)
+    def admin_connections(self) -> AdminConnections:
+        return AdminConnections(self._loop, self.network, self.servers)
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
         outcome = SimFuture()
         server = self.servers[node]
         # The kernel accepts connections even while the process is stopped.
-        self.network.ask(node, lambda _: outcome.offer(None if server.running else "connection refused"), None)
+        self.network.send_to_node(
+            node, lambda _: outcome.offer(None if server.is_running else "connection refused"), None
+        )
         self._loop.after(int(timeout_s * 1e9), outcome.offer, "timed out")
         if (refusal := await outcome) is not None:
             raise ConnectFailed(f"{node}: {refusal}")
@@ -261,19 +263,19 @@ class SimConnection:
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
         if self._closed:
             raise CallFailed(f"{self._server.name}: connection closed")
-        # Whichever comes first: the reply (bytes), the loss of the connection (None), or the timeout (text).
+        # The first of these wins: the reply (bytes), the loss of the connection (None), or the timeout (a string).
         outcome = SimFuture()
-        answer_to_client = partial(self._network.answer, self._server.name, outcome.offer)
-        self._network.ask(self._server.name, self._arrive, (frame, answer_to_client))
-        self._timeout.limit(outcome, timeout_s)
+        answer_to_client = partial(self._network.send_to_client, self._server.name, outcome.offer)
+        self._network.send_to_node(self._server.name, self._arrive, (frame, answer_to_client))
+        self._timeout.arm(outcome, timeout_s)
         answer = await outcome
         if not isinstance(answer, bytes):
             self._closed = True
             raise CallFailed(f"{self._server.name}: {answer or 'connection lost'}")
         return answer
 
-    def _arrive(self, question: tuple[bytes, Answer]) -> None:
-        frame, answer = question
+    def _arrive(self, request: tuple[bytes, ReplyCallback]) -> None:
+        frame, answer = request
         if self._server.boot == self._boot:
             self._server.request(self._name, frame, answer)
         else:

@@ -2,7 +2,7 @@
 
 Events are tuples `(time_ns, seq, action, argument)`, where `seq` breaks ties in the order of scheduling, so that
 actions are never compared. Events are never removed from the heap: an action that may be cancelled checks for that.
-Coroutines that can go on do so before the next event.
+Runnable coroutines run before the next event.
 """
 
 from __future__ import annotations
@@ -64,37 +64,38 @@ class SimFuture:
 
 
 class Timeout:
-    """Ends a wait that takes too long. It serves one wait after the other.
+    """A reusable timeout for one wait at a time.
 
-    Most waits end in time, so they share one event, which is scheduled again only for a wait that still lasts.
+    Most waits finish in time, so they share one event, which is rescheduled only if a wait is still pending when it
+    fires.
     """
 
-    __slots__ = ("_due_ns", "_future", "_loop", "_wakes_ns")
+    __slots__ = ("_due_ns", "_future", "_loop", "_wakeup_ns")
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
         self._future = SimFuture()
         self._due_ns = 0
-        self._wakes_ns: int | None = None
+        self._wakeup_ns: int | None = None
 
-    def limit(self, future: SimFuture, seconds: float) -> None:
-        """Offer "timed out" to the future after that time. The future before it is forgotten."""
+    def arm(self, future: SimFuture, seconds: float) -> None:
+        """Offer "timed out" to the future after `seconds`. Replaces the previous future."""
         self._future, self._due_ns = future, self._loop.now_ns + int(seconds * 1e9)
-        if self._wakes_ns is None or self._due_ns < self._wakes_ns:
-            self._wake_when_due()
+        if self._wakeup_ns is None or self._due_ns < self._wakeup_ns:
+            self._schedule_wakeup()
 
-    def _wake_when_due(self) -> None:
-        self._wakes_ns = self._due_ns
+    def _schedule_wakeup(self) -> None:
+        self._wakeup_ns = self._due_ns
         self._loop.at(self._due_ns, self._wake, self._due_ns)
 
-    def _wake(self, wakes_ns: int) -> None:
-        if wakes_ns != self._wakes_ns:
-            return  # an earlier one has been set since
-        self._wakes_ns = None
+    def _wake(self, wakeup_ns: int) -> None:
+        if wakeup_ns != self._wakeup_ns:
+            return  # superseded by an earlier wakeup
+        self._wakeup_ns = None
         if self._loop.now_ns >= self._due_ns:
             self._future.offer("timed out")
         elif not self._future.done():
-            self._wake_when_due()
+            self._schedule_wakeup()
 
 
 class Stalled(Exception):  # noqa: N818
@@ -112,7 +113,7 @@ class _Task:
         self._loop = loop
 
     def resume(self) -> None:
-        # Not at once, as in asyncio: the code that spawns a task or sets a future continues first, and sees none of the
+        # Deferred, as in asyncio: the code that spawns a task or sets a future continues first, and sees none of the
         # task's exceptions.
         self._loop.ready.append(self.step)
 
@@ -135,7 +136,7 @@ class Loop:
         self._heap: list[tuple[int, int, Action, Any]] = []
         self._seq = 0
         self.ready: deque[Callable[[], None]] = deque()
-        """The next steps of coroutines that can go on."""
+        """The next steps of the runnable coroutines."""
         self._coroutines: dict[Coroutine[Any, Any, Any], None] = {}
 
     def at(self, time_ns: int, action: Action, argument: Any = None) -> None:  # noqa: ANN401 - passed to the action

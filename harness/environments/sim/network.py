@@ -1,9 +1,9 @@
 """The simulated network: whether and when packets arrive, with and without faults.
 
-Each link has its own random streams, so that events on one link never affect another, and a fault that is not in force
-changes nothing. Packets overtake each other, because Raft must not depend on their order.
+Each link has its own random streams, so that events on one link never affect another, and an inactive fault changes
+nothing. Packets overtake each other, because Raft must not depend on their order.
 
-Not responsible for what shaped traffic does to a packet: that is `agent.traffic_shaping`, as in real packet queues.
+`agent.traffic_shaping` decides what shaping does to a packet, as it does in real packet queues.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from splitbrain.harness.environments.sim.loop import Loop
 
 _LATENCY_NS = 150_000
 _JITTER_NS = 350_000
-_SLOW_NS = 40_000_000
-_LOSS = 0.001
-_DUPLICATE = 0.002
-_SLOW = 0.006
-_RESENT = 0.005
-"""The share of clients' packets that are lost on the way while a `packets` fault is in force. TCP sends them again, so
-they come late: the client may have repeated its request by then, and gone on to the next."""
-_RESENT_NS = 1_500_000_000
+_MAX_SLOW_NS = 40_000_000
+_LOSS_PROBABILITY = 0.001
+_DUPLICATE_PROBABILITY = 0.002
+_SLOW_PROBABILITY = 0.006
+_RETRANSMIT_PROBABILITY = 0.005
+"""The fraction of client packets that are lost while a `packets` fault is active. TCP retransmits them, so they arrive
+late: by then the client may have retried its request and moved on to the next.
+"""
+_MAX_RETRANSMIT_NS = 1_500_000_000
 _HEADER_BYTES = 60
 """IPv4, TCP with timestamps, and the length of the frame."""
 
@@ -44,16 +45,16 @@ class SimNetwork:
 
     def __init__(self, loop: Loop, seed: int) -> None:
         self._loop = loop
-        self._links = _Streams(seed, "link")
-        self._shapes = _Streams(seed, "shape")
+        self._link_streams = _RandomStreams(seed, "link")
+        self._shape_streams = _RandomStreams(seed, "shape")
         self._grudge: Grudge = {}
         self._probed: set[tuple[Node, Node]] = set()
         self._isolated: Node | None = None
-        self._deaf: frozenset[Node] = frozenset()
+        self._cut_from_clients: frozenset[Node] = frozenset()
         self._shaped: dict[tuple[Node, Node], ShapedLink] = {}
         self.loses_requests = False
-        """Whether packets of clients, too, get lost and are sent again."""
-        self._before: dict[tuple[PacketFilter, Node], int] = {}
+        """Whether client packets are also lost and retransmitted."""
+        self._baselines: dict[tuple[PacketFilter, Node], int] = {}
         self.counts: defaultdict[Node, PacketCounts] = defaultdict(PacketCounts)
         """What faults have done to the packets that arrived at each node."""
 
@@ -64,28 +65,28 @@ class SimNetwork:
         touched = {*self._grudge, *grudge}
         self._grudge = grudge
         self._probed.clear()
-        self._count_anew(touched)
+        self._update_baselines(touched)
 
     def isolate(self, node: Node | None, nodes: Iterable[Node]) -> None:
         """Drop all packets between the node and the other `nodes`; None lifts it."""
         self._isolated = node
-        self._count_anew(nodes)
+        self._update_baselines(nodes)
 
     def cut_clients(self, nodes: Iterable[Node]) -> None:
         """Drop what clients send to these nodes, and no others; replies still reach the clients."""
-        touched, self._deaf = self._deaf, frozenset(nodes)
-        self._count_anew(touched | self._deaf)
+        touched, self._cut_from_clients = self._cut_from_clients, frozenset(nodes)
+        self._update_baselines(touched | self._cut_from_clients)
 
-    def is_deaf(self, node: Node) -> bool:
+    def is_cut_from_clients(self, node: Node) -> bool:
         """Return whether clients are cut off from the node."""
-        return node in self._deaf
+        return node in self._cut_from_clients
 
     def is_cut(self, source: Node, destination: Node) -> bool:
         """Return whether a partition or an isolation drops packets on that link."""
         return source in self._grudge.get(destination, ()) or self._isolated in (source, destination)
 
     def probe(self, source: Node, destination: Node) -> bool:
-        """Return whether partitions let packets through. One probe counts on each link, however often we look."""
+        """Return whether the link is not partitioned. Repeated probes of a link count as one dropped probe."""
         is_cut = source in self._grudge.get(destination, ())
         self.counts[destination].probes += is_cut and (source, destination) not in self._probed
         self._probed.add((source, destination))
@@ -100,35 +101,35 @@ class SimNetwork:
             if traffic == Traffic():
                 self._shaped.pop((source, node), None)
             else:
-                self._shaped[source, node] = ShapedLink(traffic, self._shapes[source, node], self.counts[node])
-        self._count_anew([node])
+                self._shaped[source, node] = ShapedLink(traffic, self._shape_streams[source, node], self.counts[node])
+        self._update_baselines([node])
 
     def caught(self, node: Node) -> dict[PacketFilter, int]:
-        """Return how many packets each filter in force at the node has caught since it was installed."""
-        counts = self._in_force(node)
-        return {kind: count - self._before[kind, node] for kind, count in counts.items()}
+        """Return how many packets each active filter at the node has caught since it was installed."""
+        counts = self._active_filter_totals(node)
+        return {kind: count - self._baselines[kind, node] for kind, count in counts.items()}
 
-    def _in_force(self, node: Node) -> dict[PacketFilter, int]:
-        """Return how many packets each filter in force at the node has ever caught there."""
+    def _active_filter_totals(self, node: Node) -> dict[PacketFilter, int]:
+        """Return how many packets each active kind of filter has caught at the node during the whole run."""
         counts, kinds = self.counts[node], dict[PacketFilter, int]()
         if self._grudge.get(node):
             kinds[PacketFilter.CUT] = counts.dropped
         if self._isolated:
             kinds[PacketFilter.ISOLATE] = counts.isolated
-        if node in self._deaf:
+        if node in self._cut_from_clients:
             kinds[PacketFilter.CUT_CLIENTS] = counts.refused
         if any(destination == node for _, destination in self._shaped):
             kinds[PacketFilter.SHAPE] = counts.shaped
         return kinds
 
-    def _count_anew(self, nodes: Iterable[Node]) -> None:
-        """Start the counts of filters that have just been installed at these nodes, and drop those of removed ones."""
+    def _update_baselines(self, nodes: Iterable[Node]) -> None:
+        """Record the current totals for newly installed filters at these nodes, and forget those of removed filters."""
         for node in nodes:
             for kind in PacketFilter:
-                if kind not in (counts := self._in_force(node)):
-                    self._before.pop((kind, node), None)
+                if kind not in (counts := self._active_filter_totals(node)):
+                    self._baselines.pop((kind, node), None)
                 else:
-                    self._before.setdefault((kind, node), counts[kind])
+                    self._baselines.setdefault((kind, node), counts[kind])
 
     def queue_counts(self, node: Node) -> QueueCounts:
         """Return what shaped links have done to packets for the node, as a real packet queue would report it."""
@@ -137,9 +138,9 @@ class SimNetwork:
 
     # -- packets
 
-    def sender(self, source: Node, destination: Node, deliver: Delivery) -> Delivery:
-        """Return what sends a packet. `deliver` gets it: usually once, sometimes late, twice or never."""
-        chance, after = self._links[source, destination].random, self._loop.after
+    def make_sender(self, source: Node, destination: Node, deliver: Delivery) -> Delivery:
+        """Return a function that sends a packet to `deliver`: usually once, but sometimes late, twice or never."""
+        uniform, after = self._link_streams[source, destination].random, self._loop.after
 
         def arrive(packet: bytes) -> None:
             if self._grudge or self._shaped or self._isolated:
@@ -148,25 +149,25 @@ class SimNetwork:
                 deliver(packet)
 
         def send(packet: bytes) -> None:
-            fate = chance()
-            if fate < _LOSS:
+            draw = uniform()
+            if draw < _LOSS_PROBABILITY:
                 return
-            after(_delay_ns(chance), arrive, packet)
-            if fate < _LOSS + _DUPLICATE:
-                after(_delay_ns(chance), arrive, packet)
+            after(_random_delay_ns(uniform), arrive, packet)
+            if draw < _LOSS_PROBABILITY + _DUPLICATE_PROBABILITY:
+                after(_random_delay_ns(uniform), arrive, packet)
 
         return send
 
-    def ask(self, node: Node, deliver: Delivery, packet: object) -> None:
+    def send_to_node(self, node: Node, deliver: Delivery, packet: object) -> None:
         """Call `deliver(packet)` when a client's packet arrives at the node, unless clients are cut off."""
         self._loop.after(self._client_delay_ns(node), self._arrive_from_client, (node, deliver, packet))
 
-    def answer(self, node: Node, deliver: Delivery, packet: object) -> None:
-        """Call `deliver(packet)` when the node's packet arrives at a client, which is certain."""
+    def send_to_client(self, node: Node, deliver: Delivery, packet: object) -> None:
+        """Call `deliver(packet)` when the node's packet arrives at a client. Such packets are never lost."""
         self._loop.after(self._client_delay_ns(node), deliver, packet)
 
     def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> None:
-        """Do to an arriving packet what the faults in force do."""
+        """Apply the active faults to an arriving packet, and deliver it if it survives."""
         is_cut, is_isolated = source in self._grudge.get(destination, ()), self._isolated in (source, destination)
         if is_cut or is_isolated:
             self.counts[destination].dropped += is_cut
@@ -177,20 +178,24 @@ class SimNetwork:
         else:
             deliver(packet)
 
-    def _arrive_from_client(self, parcel: tuple[Node, Delivery, object]) -> None:
-        node, deliver, packet = parcel
-        if node in self._deaf:
+    def _arrive_from_client(self, delivery: tuple[Node, Delivery, object]) -> None:
+        node, deliver, packet = delivery
+        if node in self._cut_from_clients:
             self.counts[node].refused += 1
         else:
             deliver(packet)
 
     def _client_delay_ns(self, node: Node) -> int:
-        fate = self._links["harness", node].random()
-        resent_ns = int(fate / _RESENT * _RESENT_NS) if fate < _RESENT and self.loses_requests else 0
-        return _LATENCY_NS + int(fate * _JITTER_NS) + resent_ns
+        draw = self._link_streams["harness", node].random()
+        resent_ns = (
+            int(draw / _RETRANSMIT_PROBABILITY * _MAX_RETRANSMIT_NS)
+            if draw < _RETRANSMIT_PROBABILITY and self.loses_requests
+            else 0
+        )
+        return _LATENCY_NS + int(draw * _JITTER_NS) + resent_ns
 
 
-class _Streams(dict[tuple[str, str], Random]):
+class _RandomStreams(dict[tuple[str, str], Random]):
     """The random stream of each link for one purpose, created on first use."""
 
     def __init__(self, seed: int, purpose: str) -> None:
@@ -203,10 +208,10 @@ class _Streams(dict[tuple[str, str], Random]):
         return stream
 
 
-def _delay_ns(chance: Callable[[], float]) -> int:
-    if chance() < _SLOW:
-        return int(chance() * _SLOW_NS)
-    return _LATENCY_NS + int(chance() * _JITTER_NS)
+def _random_delay_ns(uniform: Callable[[], float]) -> int:
+    if uniform() < _SLOW_PROBABILITY:
+        return int(uniform() * _MAX_SLOW_NS)
+    return _LATENCY_NS + int(uniform() * _JITTER_NS)
 
 
 class PacketCounts(msgspec.Struct):
@@ -242,11 +247,11 @@ class ShapedLink:
 
     def delays_ns(self, now_ns: int, size_bytes: int) -> tuple[int, ...]:
         """Return the delay of each copy of a packet that arrives now: none if it is lost, two if it is duplicated."""
-        fate, counts = self._scheduler.decide(now_ns, size_bytes), self._counts
-        delays = tuple(release_ns - now_ns for release_ns in fate.releases_ns)
+        schedule, counts = self._scheduler.decide(now_ns, size_bytes), self._counts
+        delays = tuple(release_ns - now_ns for release_ns in schedule.releases_ns)
         counts.shaped += 1
         counts.lost += not delays
         counts.delayed += any(delay >= NOTICEABLE_NS for delay in delays)
         counts.duplicated += len(delays) > 1
-        counts.reordered += fate.overtakes
+        counts.reordered += schedule.overtakes
         return delays

@@ -1,4 +1,4 @@
-"""Packets that were sent to a node, kept so that they can arrive seconds later: again, or after all."""
+"""Packets that were sent to a node, including dropped ones, stored so that they can be redelivered seconds later."""
 
 from __future__ import annotations
 
@@ -8,47 +8,47 @@ from random import Random
 
 from splitbrain.harness.environments.sim.loop import Loop
 
-_OLDEST_NS = (2_000_000_000, 20_000_000_000)
+_MAX_AGES_NS = (2_000_000_000, 20_000_000_000)
 _PERIOD_NS = 1_000_000_000
-_MOST_KEPT = 10_000
-_MOST_REPLAYED = 60
-_LAST_UPDATES = 8
+_MAX_STORED_PACKETS = 10_000
+_MAX_REPLAYED_PACKETS = 60
+_MAX_RECENT_UPDATES = 8
 
 Packet = tuple[str | None, bytes]
 """The member that sent it, None for a client, and the frame."""
 
 
-class PacketMemory:
-    """Keeps the first packet of each sender and kind in every second, so that a vote is not lost among heartbeats.
+class ReplayBuffer:
+    """Stores the first packet of each sender and kind in every second, so that heartbeats do not displace votes.
 
-    The last updates of clients are kept too: sessions refuse older ones, but must remember the outcomes of these.
+    The latest client updates are stored too: sessions reject older updates, but must remember the results of these.
     """
 
     def __init__(self, loop: Loop, random: Random) -> None:
         self._loop = loop
         self._random = random
-        self._kept: dict[tuple[int, str | None, Hashable], bytes] = {}
-        self._updates: deque[Packet] = deque(maxlen=_LAST_UPDATES)
+        self._packets: dict[tuple[int, str | None, Hashable], bytes] = {}
+        self._updates: deque[Packet] = deque(maxlen=_MAX_RECENT_UPDATES)
 
-    def keep(self, sender: str | None, kind: Hashable, frame: bytes) -> None:
-        self._kept.setdefault((self._loop.now_ns // _PERIOD_NS, sender, kind), frame)
+    def add(self, sender: str | None, kind: Hashable, frame: bytes) -> None:
+        self._packets.setdefault((self._loop.now_ns // _PERIOD_NS, sender, kind), frame)
         if sender is None:
             self._updates.append((sender, frame))
-        if len(self._kept) > _MOST_KEPT:
-            del self._kept[next(iter(self._kept))]
+        if len(self._packets) > _MAX_STORED_PACKETS:
+            del self._packets[next(iter(self._packets))]
 
     def clear(self) -> None:
-        self._kept.clear()
+        self._packets.clear()
         self._updates.clear()
 
-    def draw(self, within_ns: int) -> list[tuple[int, Packet]]:
-        """Return some recent packets, of all kinds alike, each with a delay."""
+    def sample(self, within_ns: int) -> list[tuple[int, Packet]]:
+        """Return random recent packets, with equal weight for each kind, each with a random delay up to `within_ns`."""
         random = self._random
-        first = (self._loop.now_ns - random.choice(_OLDEST_NS)) // _PERIOD_NS
+        first_period = (self._loop.now_ns - random.choice(_MAX_AGES_NS)) // _PERIOD_NS
         by_kind: dict[Hashable, list[Packet]] = {}
-        for (period, sender, kind), frame in self._kept.items():
-            if period >= first:
+        for (period, sender, kind), frame in self._packets.items():
+            if period >= first_period:
                 by_kind.setdefault(kind, []).append((sender, frame))
-        kinds = random.choices(list(by_kind.values()), k=_MOST_REPLAYED) if by_kind else []
-        drawn = [*map(random.choice, kinds), *self._updates]
-        return [(1 + int(random.random() * within_ns), packet) for packet in drawn]
+        kinds = random.choices(list(by_kind.values()), k=_MAX_REPLAYED_PACKETS) if by_kind else []
+        packets = [*map(random.choice, kinds), *self._updates]
+        return [(1 + int(random.random() * within_ns), packet) for packet in packets]

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class SimRuntime(Runtime):
-    """Virtual time: whatever waits for nothing but time waits no time at all."""
+    """A runtime on virtual time, in which sleeping takes no real time."""
 
     is_simulated = True
 

@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.raft_impl.trace import TraceRecord
 
-_BATCH = 256
+_BATCH_SIZE = 256
 
 
 class SimTraceFile:
@@ -27,7 +27,7 @@ class SimTraceFile:
     def add(self, record: TraceRecord) -> None:
         """Add a record. Raises EnvironmentFailure if the file cannot be written."""
         self._records.append(record)
-        if len(self._records) >= _BATCH:
+        if len(self._records) >= _BATCH_SIZE:
             self.flush()
 
     def flush(self) -> None:

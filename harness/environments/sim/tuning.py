@@ -1,6 +1,6 @@
-"""The settings of the Raft service that make rare things common, as `--tuning` has them.
+"""The settings of the Raft service that `--tuning` changes, to make rare events common.
 
-With little load, a run otherwise reaches no second log segment, no snapshot and no expired session.
+With the defaults, a lightly loaded run reaches no second log segment, no snapshot and no expired session.
 """
 
 from __future__ import annotations
@@ -17,42 +17,44 @@ from splitbrain.raft_impl.node import Tuning
 
 Settings = dict[str, int | str]
 
-SIMULATED: Final[Settings] = {"snapshot_entries": 250}
+SIMULATED_DEFAULTS: Final[Settings] = {"snapshot_entries": 250}
 """The settings of simulated nodes that differ from those of real ones: each run of some seconds tests snapshots, and a
 restarted node need not repeat the whole run."""
 
 SEGMENT_SIZES: Final = (500, Tuning().segment_bytes)
-"""Each simulated member draws one. Small segments end in every run, and only a large one has much to be damaged."""
+"""Each simulated member picks one at random. Small segments fill up in every run; large ones hold more to damage."""
 
-DIFFERENT_IF_SIMULATED: Final = frozenset(name.replace("_", "-") for name in (*SIMULATED, "segment_bytes"))
+DIFFERENT_IF_SIMULATED: Final = frozenset(name.replace("_", "-") for name in (*SIMULATED_DEFAULTS, "segment_bytes"))
 """The settings for which `--tuning` with the default of real nodes changes a simulated run."""
 
-_DRAWN: Final[Mapping[str, tuple[int, ...]]] = {
+_RANDOM_CHOICES: Final[Mapping[str, tuple[int, ...]]] = {
     "snapshot_entries": (5, 20, 100),
     "segment_bytes": (100, 2_000, 50_000),
     "chunk_bytes": (100, 5_000),
     "apply_per_tick": (2, 5),
 }
-"""What may be drawn. `reads` is left alone, because some of its values are allowed to return stale data."""
+"""The values for random tuning. `reads` is excluded, because some of its values allow stale reads."""
 
 _SHORT_LOGS: Final = (3, 10, 30)
-"""The `snapshot_entries` if none were drawn. Snapshots race with entries in flight only if the log is about as short as
-those are many."""
+"""The fallback values of `snapshot_entries`. Snapshots race with in-flight entries only if the log is about as long as
+the number of entries in flight.
+"""
 
 _SPARE_SESSIONS: Final = (-1, 0, 5)
-"""How many more sessions there are than clients that write, which are about half of them. With far fewer, each client
-would evict the next, and hardly any update would succeed."""
+"""The number of sessions minus the number of writing clients, which are about half of all clients. With far fewer
+sessions, each client would evict the next, and hardly any update would succeed.
+"""
 
 
-def _values(name: str, kind: object) -> tuple[str, ...]:
-    """Return the possible values of a setting, the default first; numbers have too many to name them."""
+def _possible_values(name: str, kind: object) -> tuple[str, ...]:
+    """Return the possible values of a setting, starting with the default; "..." stands for any number."""
     default = getattr(Tuning(), name)
-    words = get_args(kind) if isinstance(default, str) else ("...",)
-    return tuple(dict.fromkeys([str(default), *words]))
+    choices = get_args(kind) if isinstance(default, str) else ("...",)
+    return tuple(dict.fromkeys([str(default), *choices]))
 
 
-KNOWN: Final[Mapping[str, tuple[str, ...]]] = {
-    name.replace("_", "-"): _values(name, kind) for name, kind in get_type_hints(Tuning).items()
+KNOWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
+    name.replace("_", "-"): _possible_values(name, kind) for name, kind in get_type_hints(Tuning).items()
 }
 """The settings, as `splitbrain systems` lists them."""
 
@@ -62,21 +64,23 @@ def parse_tuning(text: str | None) -> Settings:
     if text is None:
         return {}
     pairs = [part.partition("=")[::2] for part in text.split(",")]
-    given = {name.replace("-", "_"): value for name, value in pairs}
+    values = {name.replace("-", "_"): value for name, value in pairs}
     try:
-        tuning = msgspec.convert(given, Tuning, strict=False)
+        tuning = msgspec.convert(values, Tuning, strict=False)
     except msgspec.ValidationError as error:
-        raise UsageError(f"--tuning {short(text)}: {error}; known settings are {', '.join(KNOWN)}") from error
-    return {name: getattr(tuning, name) for name in given}
+        raise UsageError(f"--tuning {short(text)}: {error}; known settings are {', '.join(KNOWN_SETTINGS)}") from error
+    return {name: getattr(tuning, name) for name in values}
 
 
-def draw_tuning(random: Random, clients: int) -> Settings:
-    """Return random settings for a run with so many clients.
+def random_tuning(random: Random, clients: int) -> Settings:
+    """Return random settings for a run with this many clients.
 
-    A stored run has only its seed, so new draws belong at the end.
+    A stored run records only its seed, so any new random choice must be added at the end.
     """
-    drawn: Settings = {name: random.choice(values) for name, values in _DRAWN.items() if random.random() < 0.5}
+    settings: Settings = {
+        name: random.choice(values) for name, values in _RANDOM_CHOICES.items() if random.random() < 0.5
+    }
     if random.random() < 0.5:
-        drawn["max_sessions"] = max(1, clients // 2 + random.choice(_SPARE_SESSIONS))
-    drawn.setdefault("snapshot_entries", random.choice(_SHORT_LOGS))
-    return drawn
+        settings["max_sessions"] = max(1, clients // 2 + random.choice(_SPARE_SESSIONS))
+    settings.setdefault("snapshot_entries", random.choice(_SHORT_LOGS))
+    return settings

@@ -1,9 +1,7 @@
-"""How to log in to a machine: private keys, host keys, and what ~/.ssh/config says.
+"""SSH authentication: private keys, host keys, and the settings in ~/.ssh/config.
 
-Not responsible for connecting (`connection`).
-
-Host keys are always checked. A key that differs from the known one is refused whatever the options say. An unknown key
-is refused unless the user gave a file that contains it, or --accept-unknown-hosts.
+Host keys are always checked. A key that differs from the known one is rejected regardless of the options. An unknown
+key is rejected unless the user gave a file that contains it, or --accept-unknown-hosts.
 """
 
 from __future__ import annotations
@@ -44,8 +42,8 @@ class SshAccess(msgspec.Struct, frozen=True):
     accept_unknown_hosts: bool = False
 
     @classmethod
-    def of(cls, identity: str | None, known_hosts: str | None, accept_unknown_hosts: bool) -> SshAccess:
-        """Return the access for file names as they are in a test definition or a ledger."""
+    def from_names(cls, identity: str | None, known_hosts: str | None, accept_unknown_hosts: bool) -> SshAccess:
+        """Build the options from file names, as stored in a test definition or an undo log."""
         key, hosts = (None if name is None else Path(name) for name in (identity, known_hosts))
         return cls(key, hosts, accept_unknown_hosts)
 
@@ -67,7 +65,7 @@ class Endpoint(msgspec.Struct, frozen=True):
         return f"{self.user}@{self.host}:{self.port}"
 
 
-def endpoint(host: SshHost, access: SshAccess) -> Endpoint:
+def resolve_endpoint(host: SshHost, access: SshAccess) -> Endpoint:
     """Return where `host` is. ~/.ssh/config fills in what the user did not give: HostName, Port, User, IdentityFile.
 
     Proxies are not supported, because the clients of the nodes must reach them too.
@@ -76,7 +74,7 @@ def endpoint(host: SshHost, access: SshAccess) -> Endpoint:
 
     path = _CONFIG.expanduser()
     try:
-        config = SSHConfig.from_text(_configuration(path, host.host)).lookup(host.host)
+        config = SSHConfig.from_text(_read_ssh_config(path, host.host)).lookup(host.host)
     except (SSHException, OSError, ValueError, subprocess.TimeoutExpired) as error:
         raise UsageError(f"{path} cannot be read: {error}") from error
     configured = [os.path.expanduser(name) for name in config.get("identityfile", [])]
@@ -89,27 +87,29 @@ def endpoint(host: SshHost, access: SshAccess) -> Endpoint:
     )
 
 
-def _configuration(path: Path, host: str) -> str:
-    """Return the text of the configuration. paramiko ignores `Include`, so OpenSSH resolves one that has any."""
+def _read_ssh_config(path: Path, host: str) -> str:
+    """Return the text of the SSH configuration. paramiko ignores `Include`, so `ssh -G` resolves files that use it."""
     text = path.read_text(encoding="utf-8") if path.exists() else ""
     if not re.search(r"(?im)^\s*include[\s=]", text):
         return text
     if shutil.which("ssh") is None:
         raise UsageError(f"{path} has an Include, which only ssh can follow: install the package openssh-client")
     command = ["ssh", "-G", "-T", "-F", str(path), "--", host]
-    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=_CONFIG_DEADLINE_S, check=False)
-    if done.returncode:
-        raise ValueError(" ".join(done.stderr.split()))
-    return "\n".join(re.findall(r"(?m)^(?:hostname|port|user|identityfile) .*", done.stdout))
+    result = subprocess.run(command, input="", capture_output=True, text=True, timeout=_CONFIG_DEADLINE_S, check=False)
+    if result.returncode:
+        raise ValueError(" ".join(result.stderr.split()))
+    return "\n".join(re.findall(r"(?m)^(?:hostname|port|user|identityfile) .*", result.stdout))
 
 
-def node_address(host: SshHost, reached: Endpoint) -> str:
+def resolve_node_address(host: SshHost, endpoint: Endpoint) -> str:
     """Return the IPv4 address at which other nodes reach the host. Raises `UsageError`. Blocks on the resolver."""
     if host.address:
         return host.address
     with suppress(OSError):
-        return socket.gethostbyname(reached.host)
-    raise UsageError(f"{host.node}: no IPv4 address for {reached.host}: add the one that other nodes use after a slash")
+        return socket.gethostbyname(endpoint.host)
+    raise UsageError(
+        f"{host.node}: no IPv4 address for {endpoint.host}: add the one that other nodes use after a slash"
+    )
 
 
 def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> SSHClient:
@@ -119,7 +119,7 @@ def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> 
     # Every failure raises an exception, which is reported once; paramiko would also print its traceback.
     logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
-    class Unknown(MissingHostKeyPolicy):
+    class UnknownHostPolicy(MissingHostKeyPolicy):
         def missing_host_key(self, client: SSHClient, hostname: str, key: PKey) -> None:
             unknown = f"{host.node}: unknown host key of {hostname}, {key.get_name()} {key.fingerprint}"
             if not access.accept_unknown_hosts:
@@ -132,5 +132,5 @@ def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> 
     for path in (*_KNOWN_HOSTS, *filter(None, [access.known_hosts])):
         if path.expanduser().exists():
             client.load_system_host_keys(str(path.expanduser()))
-    client.set_missing_host_key_policy(Unknown())
+    client.set_missing_host_key_policy(UnknownHostPolicy())
     return client

@@ -43,46 +43,47 @@ descendants() {
     '
 }
 
-# Our processes inherit the variable. Some overwrite it, but the pid of each that we started is in a file, together with
-# its start time, because pids are reused. A keeper dies last: without it, nobody would find what belongs to the node.
-ours() {
+# Print the run's processes. They inherit the variable, but some overwrite it, so the pid files are read too; these
+# include the start time, because pids are reused. A supervisor (keeper.pid) is killed last, because its descendants
+# could not be found without it.
+run_processes() {
     for file in $(grep -lsF "SPLITBRAIN_DIRECTORY=$directory" /proc/[0-9]*/environ || true); do
         pid=${file#/proc/} && pid=${pid%/environ}
-        alive "$pid" && echo "$pid"
+        is_alive "$pid" && echo "$pid"
     done
     [ -d "$directory" ] || return 0
     find "$directory" -name '*.pid' | while read -r file; do
         read -r pid started <"$file" || continue
-        [ "$(stat "$pid" 20)" = "$started" ] && alive "$pid" || continue
-        case $file in */keeper.pid) kept=$(descendants "$pid") ;; *) kept= ;; esac
-        echo "${kept:--$pid}"
+        [ "$(stat "$pid" 20)" = "$started" ] && is_alive "$pid" || continue
+        case $file in */keeper.pid) children=$(descendants "$pid") ;; *) children= ;; esac
+        echo "${children:--$pid}"
     done
     return 0
 }
 
-alive() {
+is_alive() {
     case $(stat "$1" 1) in '' | Z | X) return 1 ;; esac
 }
 
 kill_processes() {
-    attempts=0 said=" "
-    while found=$(ours | sort -u) && [ -n "$found" ]; do
-        for target in $found; do
+    attempts=0 reported=" "
+    while targets=$(run_processes | sort -u) && [ -n "$targets" ]; do
+        for target in $targets; do
             name=$(cat "/proc/${target#-}/comm" 2>/dev/null) || continue
             kill -s KILL -- "$target" 2>/dev/null || continue
-            case $said in
+            case $reported in
             *" ${target#-} "*) ;;
-            *) echo "killed process ${target#-} ($name)" && said="$said${target#-} " ;;
+            *) echo "killed process ${target#-} ($name)" && reported="$reported${target#-} " ;;
             esac
         done
         attempts=$((attempts + 1))
-        [ "$attempts" -lt 50 ] || { echo "processes that cannot be killed: $found" >&2 && exit 1; }
+        [ "$attempts" -lt 50 ] || { echo "processes that cannot be killed: $targets" >&2 && exit 1; }
         sleep 0.1
     done
 }
 
 # Print the input for iptables-restore that deletes our chains and all jumps to them; nothing if there are none.
-removal() {
+chain_removal_script() {
     "$1-save" | awk -v prefix="$prefix" '
         function is_ours(chain) { return index(chain, prefix) == 1 }
         /^\*/ { table = $0; chains = jumps = deletions = "" }
@@ -104,7 +105,7 @@ removal() {
 remove_chains() {
     for program in ip6tables iptables; do
         command -v "$program-save" >/dev/null || continue
-        removal=$(removal "$program")
+        removal=$(chain_removal_script "$program")
         [ -n "$removal" ] || continue
         printf '%s\n' "$removal" | "$program-restore" --wait 5 --noflush
         case $program in ip6tables) what="IPv6 chain" ;; *) what=chain ;; esac
@@ -112,7 +113,7 @@ remove_chains() {
     done
 }
 
-# Services that the run started, stopped or paused become again what they were; DIRECTORY has a file for each.
+# Restore the initial state of the services that the run started, stopped or paused. DIRECTORY has a file for each.
 restore_services() {
     [ -d "$directory" ] || return 0
     find "$directory" -name found.service | while read -r file; do

@@ -1,8 +1,8 @@
-"""One machine reached by SSH: connecting with retries, commands, files and channels, each with a deadline.
+"""An SSH connection to one machine: connects with retries, runs commands, uploads files, all with deadlines.
 
-Also translates paramiko's exceptions: network problems are retried, a refused key or a wrong host key is not.
+It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-Not responsible for keys (`access`), or for what is installed on a machine (`machine`).
+See `authentication` for keys, and `installation` for what is installed on a machine.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from splitbrain.harness.environments.concurrency import in_thread
-from splitbrain.harness.environments.ssh.authentication import SshAccess, endpoint, new_client
+from splitbrain.harness.environments.concurrency import run_in_thread
+from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-PAUSES_S = (0.2, 0.4, 0.8, 1.6, 3.2)
+RETRY_DELAYS_S = (0.2, 0.4, 0.8, 1.6, 3.2)
 """Pauses before the five retries (five, as in Jepsen)."""
 
-_TRYING_S = 30.0
+_RETRY_PERIOD_S = 30.0
 """No retry begins later than this. An attempt that gets no answer at all takes five seconds."""
 
 _DIAL_TIMEOUT_S = 5.0
@@ -42,23 +42,23 @@ _LOGIN_TIMEOUT_S = 10.0
 _CONNECT_DEADLINE_S = 30.0  # three stages: the connection, the handshake, the keys
 _DEADLINE_S = 15.0
 _FILES_DEADLINE_S = 120.0
-_LOSS_S = 1.0
-"""How long paramiko's thread may take to end after the connection was lost, and its users have heard of that."""
+_TRANSPORT_EXIT_S = 1.0
+"""How long paramiko's thread may take to exit after it has reported a lost connection."""
 _AUTHENTICATION_TIMEOUT = "Authentication timeout."
 """How paramiko reports it; there is no exception type for it."""
 
 _GRACE_S = 1
 _KEEPALIVE_S = 5
-_SILENCE_MS = 20_000
+_TCP_USER_TIMEOUT_MS = 20_000
 """How long the kernel waits for an acknowledgement: paramiko's keepalives expect no reply."""
 
 _CHUNK_BYTES = 1 << 16
 
-_MARK = "--splitbrain-begins--"
-_MARKED = ("exec", "sh", "-c", 'printf %s "$1"; printf %s "$1" >&2; shift; exec "$@"', "sh", _MARK)
+_OUTPUT_MARKER = "--splitbrain-begins--"
+_MARKER_WRAPPER = ("exec", "sh", "-c", 'printf %s "$1"; printf %s "$1" >&2; shift; exec "$@"', "sh", _OUTPUT_MARKER)
 """Runs a command after printing a mark. Whatever precedes that comes from the login shell, such as a greeting."""
 
-_UNPACK = (
+_UNPACK_SCRIPT = (
     "import io, os, sys, zipfile; os.chdir(sys.argv[1]); "
     "zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())).extractall()"
 )
@@ -68,7 +68,7 @@ class _Unreachable(Exception):  # noqa: N818
     """The network failed; a retry may succeed."""
 
 
-class _Exit(msgspec.Struct, frozen=True):
+class _CommandResult(msgspec.Struct, frozen=True):
     """How a command ended."""
 
     status: int
@@ -102,10 +102,10 @@ class SshChannel:
             return data
         if not self._channel.eof_received:
             raise ConnectionResetError("the connection was lost")
-        ended = _Exit(self._channel.recv_exit_status(), b"", _stderr(self._channel))
-        if ended.status == 0:
+        result = _CommandResult(self._channel.recv_exit_status(), b"", _read_stderr(self._channel))
+        if result.status == 0:
             return b""
-        raise ConnectionResetError(f"exit status {ended.status}: {ended.last_line()}")
+        raise ConnectionResetError(f"exit status {result.status}: {result.last_line()}")
 
     def close(self) -> None:
         self._closed = True
@@ -124,52 +124,52 @@ class SshConnection:
     ) -> None:
         """Raises `UsageError` if ~/.ssh/config cannot be read."""
         self.host = host
-        self.endpoint = endpoint(host, access)
+        self.endpoint = resolve_endpoint(host, access)
         self._client = new_client(host, access, say)
-        self._search = access.identity is None
+        self._look_for_keys = access.identity is None
         self._sleep = sleep
-        self._connecting = asyncio.Lock()
-        self._given_up = False
-        self._as_root: tuple[str, ...] = ()
+        self._connect_lock = asyncio.Lock()
+        self._is_unreachable = False
+        self._sudo_prefix: tuple[str, ...] = ()
 
     # -- the connection
 
     @property
-    def connected(self) -> bool:
+    def is_connected(self) -> bool:
         """Return whether there is a connection, as far as is known."""
         transport = self._client.get_transport()
         return transport is not None and transport.is_authenticated()
 
     async def connect(self) -> None:
-        """Connect unless connected, with up to six attempts in half a minute.
+        """Connect unless already connected, with up to six attempts in half a minute.
 
-        After that has failed once, each call makes a single attempt until one succeeds, so that a lost machine does not
-        hold everybody up. Raises `UsageError` if either side refuses the other's key, `EnvironmentFailure` if the
-        machine cannot be reached.
+        After a failure, each call makes a single attempt until one succeeds, so that a lost machine does not delay the
+        whole run. Raises `UsageError` if either side rejects the other's key, and `EnvironmentFailure` if the machine
+        cannot be reached.
         """
-        async with self._connecting:
-            if not self.connected:
-                await self._retry(() if self._given_up else PAUSES_S)
+        async with self._connect_lock:
+            if not self.is_connected:
+                await self._connect_with_retries(() if self._is_unreachable else RETRY_DELAYS_S)
 
-    async def _retry(self, pauses_s: Sequence[float]) -> None:
-        """Connect, retrying after each of the pauses."""
-        end_s = time.monotonic() + _TRYING_S
+    async def _connect_with_retries(self, delays_s: Sequence[float]) -> None:
+        """Connect, retrying once after each of the delays."""
+        end_s = time.monotonic() + _RETRY_PERIOD_S
         attempts = 0
-        for pause_s in (*pauses_s, None):
+        for delay_s in (*delays_s, None):
             attempts += 1
             try:
-                await self._in_thread("connect", self._connect, _CONNECT_DEADLINE_S)
+                await self._run_in_thread("connect", self._connect, _CONNECT_DEADLINE_S)
             except _Unreachable as error:
                 problem = error
             else:
-                self._given_up = False
+                self._is_unreachable = False
                 return
-            if pause_s is None or time.monotonic() + pause_s > end_s:
+            if delay_s is None or time.monotonic() + delay_s > end_s:
                 break
-            await self._sleep(pause_s)
-        self._given_up = True
+            await self._sleep(delay_s)
+        self._is_unreachable = True
         count = f"{attempts} attempts" if attempts > 1 else "1 attempt"
-        raise self._failure(f"no connection to {self.endpoint} after {count}: {problem}") from problem
+        raise self._make_failure(f"no connection to {self.endpoint} after {count}: {problem}") from problem
 
     def _connect(self) -> None:
         try:
@@ -178,21 +178,21 @@ class SshConnection:
             self._client.close()  # otherwise a half-open connection stays
             raise
 
-    def _log_in(self, dialled: socket.socket) -> None:
+    def _log_in(self, sock: socket.socket) -> None:
         from paramiko import BadHostKeyException, SSHException
 
         try:
-            self._authenticate(dialled)
+            self._authenticate(sock)
         except BadHostKeyException as error:
-            raise UsageError(self._changed(error)) from error
+            raise UsageError(self._describe_changed_key(error)) from error
         except (SSHException, EOFError) as error:
-            if (problem := self._problem(error)) is not None:
+            if (problem := self._diagnose_network_problem(error)) is not None:
                 raise _Unreachable(problem) from error
-            raise UsageError(self._refused(error)) from error
+            raise UsageError(self._describe_rejected_keys(error)) from error
         except OSError as error:
             raise _Unreachable(error.strerror or str(error)) from error
 
-    def _problem(self, error: Exception) -> str | None:
+    def _diagnose_network_problem(self, error: Exception) -> str | None:
         """Return what is wrong with the network or the server; None if the server just refused our keys."""
         transport = self._client.get_transport()
         if transport is not None and transport.is_active():
@@ -204,21 +204,21 @@ class SshConnection:
 
     def _dial(self) -> socket.socket:
         try:
-            dialled = socket.create_connection((self.endpoint.host, self.endpoint.port), _DIAL_TIMEOUT_S)
+            sock = socket.create_connection((self.endpoint.host, self.endpoint.port), _DIAL_TIMEOUT_S)
         except OSError as error:
             raise _Unreachable(error.strerror or str(error)) from error
-        dialled.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _SILENCE_MS)
-        return dialled
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS)
+        return sock
 
-    def _authenticate(self, dialled: socket.socket) -> None:
-        where = self.endpoint
+    def _authenticate(self, sock: socket.socket) -> None:
+        endpoint = self.endpoint
         self._client.connect(
-            where.host,
-            where.port,
-            where.user,
-            sock=dialled,
-            key_filename=list(where.identities),  # type: ignore[arg-type]  # its documentation allows a list
-            look_for_keys=self._search,
+            endpoint.host,
+            endpoint.port,
+            endpoint.user,
+            sock=sock,
+            key_filename=list(endpoint.identities),  # type: ignore[arg-type]  # its documentation allows a list
+            look_for_keys=self._look_for_keys,
             timeout=_LOGIN_TIMEOUT_S,
             banner_timeout=_LOGIN_TIMEOUT_S,
             auth_timeout=_LOGIN_TIMEOUT_S,
@@ -227,21 +227,21 @@ class SshConnection:
         assert transport is not None
         transport.set_keepalive(_KEEPALIVE_S)
 
-    def _changed(self, error: paramiko.BadHostKeyException) -> str:
-        where = self.endpoint.host if self.endpoint.port == 22 else f"[{self.endpoint.host}]:{self.endpoint.port}"
-        there, known = error.key.fingerprint, error.expected_key.fingerprint
+    def _describe_changed_key(self, error: paramiko.BadHostKeyException) -> str:
+        host = self.endpoint.host if self.endpoint.port == 22 else f"[{self.endpoint.host}]:{self.endpoint.port}"
+        actual, known = error.key.fingerprint, error.expected_key.fingerprint
         return (
-            f"{self.host.node}: the host key of {where} has changed from {known} to {there}: another machine may be "
-            f"answering; if the change is expected, remove the old key with ssh-keygen -R '{where}'"
+            f"{self.host.node}: the host key of {host} has changed from {known} to {actual}: another machine may be "
+            f"answering; if the change is expected, remove the old key with ssh-keygen -R '{host}'"
         )
 
-    def _refused(self, error: Exception) -> str:
+    def _describe_rejected_keys(self, error: Exception) -> str:
         return f"{self.host.node}: {self.endpoint} accepts none of our keys ({error}): choose one with --identity FILE"
 
     async def close(self) -> None:
         """Close the connection and all its channels. Safe to call twice."""
         with suppress(EnvironmentFailure):  # it does not matter any more if that hangs
-            await self._in_thread("close", self._client.close, _DEADLINE_S)
+            await self._run_in_thread("close", self._client.close, _DEADLINE_S)
 
     # -- commands
 
@@ -249,13 +249,13 @@ class SshConnection:
         """Make sure that commands can run as root. Raises `UsageError` if that would need a password."""
         if await self.run("id", "-u") == "0":
             return
-        ended = await self._execute(("sudo", "-n", "true"), _DEADLINE_S)
-        if ended.status != 0:
+        result = await self._execute(("sudo", "-n", "true"), _DEADLINE_S)
+        if result.status != 0:
             raise UsageError(
                 f"{self.host.node}: {self.endpoint.user} is not root on {self.endpoint.host}, "
-                f"and `sudo -n true` fails there ({ended.last_line()}): allow it without a password, or log in as root"
+                f"and `sudo -n true` fails there ({result.last_line()}): allow it without a password, or log in as root"
             )
-        self._as_root = ("sudo", "-n")
+        self._sudo_prefix = ("sudo", "-n")
 
     async def server_port(self) -> int:
         """Return the port at which our connection arrives; a gateway may have forwarded it from another one."""
@@ -270,35 +270,44 @@ class SshConnection:
         Raises `EnvironmentFailure`, with the last line printed, if the command fails or misses the deadline; then its
         process group is killed. `as_root` needs `gain_root` first.
         """
-        whole = (*(self._as_root if as_root else ()), "timeout", "-s", "KILL", _limit(deadline_s), *command)
-        ended = await self._execute(whole, deadline_s, stdin)
-        if ended.status != 0:
-            raise self._failure(f"{command[0]} failed ({_meaning(ended.status)}): {ended.last_line()}")
-        return ended.output.decode(errors="replace").strip()
+        full_command = (
+            *(self._sudo_prefix if as_root else ()),
+            "timeout",
+            "-s",
+            "KILL",
+            _remote_timeout(deadline_s),
+            *command,
+        )
+        result = await self._execute(full_command, deadline_s, stdin)
+        if result.status != 0:
+            raise self._make_failure(f"{command[0]} failed ({_describe_status(result.status)}): {result.last_line()}")
+        return result.output.decode(errors="replace").strip()
 
-    async def _execute(self, command: Sequence[str], deadline_s: float, stdin: bytes = b"") -> _Exit:
-        def execute() -> _Exit:
-            with closing(self._session(command)) as channel:
+    async def _execute(self, command: Sequence[str], deadline_s: float, stdin: bytes = b"") -> _CommandResult:
+        def execute() -> _CommandResult:
+            with closing(self._start_command(command)) as channel:
                 channel.settimeout(deadline_s + _GRACE_S)
-                return _exchange(channel, stdin)
+                return _communicate(channel, stdin)
 
-        return await self._in_thread(shlex.join(command), execute, deadline_s)
+        return await self._run_in_thread(shlex.join(command), execute, deadline_s)
 
     async def open_channel(self, *command: str, as_root: bool = False) -> SshChannel:
         """Start the command and return a channel to it. Closing the channel ends its stdin, but sends no signal."""
-        whole = (*(self._as_root if as_root else ()), *command)
-        return await self._in_thread(shlex.join(whole), lambda: SshChannel(self._session(whole)), _DEADLINE_S)
+        full_command = (*(self._sudo_prefix if as_root else ()), *command)
+        return await self._run_in_thread(
+            shlex.join(full_command), lambda: SshChannel(self._start_command(full_command)), _DEADLINE_S
+        )
 
-    def _session(self, command: Sequence[str]) -> paramiko.Channel:
+    def _start_command(self, command: Sequence[str]) -> paramiko.Channel:
         from paramiko import SSHException
 
         transport = self._transport()
         try:
             channel = transport.open_session(timeout=_DEADLINE_S)
-            channel.exec_command(shlex.join([*_MARKED, *command]))
+            channel.exec_command(shlex.join([*_MARKER_WRAPPER, *command]))
         except (SSHException, OSError, EOFError) as error:
             # paramiko reports a lost connection in many ways
-            transport.join(_LOSS_S)
+            transport.join(_TRANSPORT_EXIT_S)
             if transport.is_alive():
                 raise
             raise ConnectionResetError("the connection was lost") from error
@@ -322,66 +331,68 @@ class SshConnection:
         with zipfile.ZipFile(packed, "w") as archive:
             for path, content in files.items():
                 archive.writestr(path, content)
-        ended = await self._execute((python, "-I", "-c", _UNPACK, directory), _FILES_DEADLINE_S, packed.getvalue())
-        if ended.status != 0:
-            raise self._failure(f"write to {directory}: {ended.last_line()}")
+        result = await self._execute(
+            (python, "-I", "-c", _UNPACK_SCRIPT, directory), _FILES_DEADLINE_S, packed.getvalue()
+        )
+        if result.status != 0:
+            raise self._make_failure(f"write to {directory}: {result.last_line()}")
 
     # -- threads and exceptions
 
-    async def _in_thread(self, what: str, work: Callable[[], T], deadline_s: float) -> T:
+    async def _run_in_thread(self, description: str, work: Callable[[], T], deadline_s: float) -> T:
         from paramiko import SSHException
 
         try:
-            return await in_thread("ssh", work, deadline_s)
+            return await run_in_thread("ssh", work, deadline_s)
         except TimeoutError as error:
-            raise self._failure(f"{what}: not finished within {deadline_s:g} s") from error
+            raise self._make_failure(f"{description}: not finished within {deadline_s:g} s") from error
         except (SSHException, OSError, EOFError) as error:
-            # paramiko's EOFError says nothing
-            raise self._failure(f"{what}: {str(error) or 'the connection was lost'}") from error
+            # paramiko's EOFError has no message
+            raise self._make_failure(f"{description}: {str(error) or 'the connection was lost'}") from error
 
-    def _failure(self, what: str) -> EnvironmentFailure:
-        return EnvironmentFailure(f"{self.host.node}: {what}")
+    def _make_failure(self, description: str) -> EnvironmentFailure:
+        return EnvironmentFailure(f"{self.host.node}: {description}")
 
 
-def _exchange(channel: paramiko.Channel, stdin: bytes) -> _Exit:
-    """Return how the command ended. Input is sent concurrently, because it may reply before it has read everything."""
+def _communicate(channel: paramiko.Channel, stdin: bytes) -> _CommandResult:
+    """Send stdin and wait for the result. A thread sends, since the command may write before it has read its input."""
 
-    def feed() -> None:
+    def send_input() -> None:
         with suppress(OSError, EOFError):  # the command has ended without reading the rest
             channel.sendall(stdin)
             channel.shutdown_write()
 
-    feeding = threading.Thread(target=feed, name="ssh", daemon=True)
-    feeding.start()
+    feeder = threading.Thread(target=send_input, name="ssh", daemon=True)
+    feeder.start()
     output = b"".join(iter(lambda: channel.recv(_CHUNK_BYTES), b""))
     if not channel.eof_received:
         raise ConnectionResetError("the connection was lost")
-    return _Exit(channel.recv_exit_status(), output, _stderr(channel))
+    return _CommandResult(channel.recv_exit_status(), output, _read_stderr(channel))
 
 
-def _stderr(channel: paramiko.Channel) -> bytes:
+def _read_stderr(channel: paramiko.Channel) -> bytes:
     """Return what the command printed to stderr, of which paramiko buffers up to two megabytes."""
-    return b"".join(iter(lambda: channel.recv_stderr(_CHUNK_BYTES), b"")).rpartition(_MARK.encode())[2]
+    return b"".join(iter(lambda: channel.recv_stderr(_CHUNK_BYTES), b"")).rpartition(_OUTPUT_MARKER.encode())[2]
 
 
 def _skip_greeting(channel: paramiko.Channel) -> None:
     """Read up to where the command's own output begins. Raises OSError if the login never gets to the command."""
     channel.settimeout(_DEADLINE_S)
-    greeting, end = bytearray(), _MARK.encode()
+    greeting, end = bytearray(), _OUTPUT_MARKER.encode()
     while not greeting.endswith(end):
         if not (byte := channel.recv(1)):
             if not channel.eof_received:
                 raise ConnectionResetError("the connection was lost")
-            said = _Exit(0, bytes(greeting), _stderr(channel)).last_line()
-            raise OSError(f"the login runs no commands ({said}): choose a user with a shell")
+            last_line = _CommandResult(0, bytes(greeting), _read_stderr(channel)).last_line()
+            raise OSError(f"the login runs no commands ({last_line}): choose a user with a shell")
         greeting += byte
     channel.settimeout(None)
 
 
-def _limit(deadline_s: float) -> str:
+def _remote_timeout(deadline_s: float) -> str:
     """Return the seconds after which the machine itself kills a command, for timeout(1)."""
     return str(math.ceil(deadline_s) + _GRACE_S)
 
 
-def _meaning(status: int) -> str:
+def _describe_status(status: int) -> str:
     return f"exit status {status}" if status >= 0 else "killed by a signal"

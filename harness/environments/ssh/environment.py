@@ -1,10 +1,10 @@
-"""The `ssh` environment: machines that exist already.
+"""The `ssh` environment: nodes on existing machines.
 
-Not responsible for connections (`connection`), or for what is installed on a machine and removed again (`machine`).
+See `connection` for SSH itself, and `installation` for what is installed on a machine and how it is removed.
 
-On each machine everything of ours is in one directory, in iptables chains named after the run, and in processes marked
-with the directory's name, so it can be found and removed whatever became of the harness. Nodes run in their own process
-groups and survive a lost connection, after which the agent is started again. No rule of ours matches the port of sshd.
+On each machine, a run uses one directory, iptables chains named after the run, and processes marked with the
+directory's name, so all of it can be found and removed even if the harness dies. Nodes run in their own process groups
+and survive a lost connection, after which the agent is restarted. No filter rule matches the port of sshd.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from typing import Annotated, ClassVar
 import msgspec
 from msgspec.structs import asdict
 
-from splitbrain.harness.environments.agent_environment import PREFIX, AgentEnvironment
+from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX, AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.concurrency import all_of, in_thread
+from splitbrain.harness.environments.concurrency import gather_all, run_in_thread
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.ssh import installation
-from splitbrain.harness.environments.ssh.authentication import SshAccess, node_address
+from splitbrain.harness.environments.ssh.authentication import SshAccess, resolve_node_address
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.hosts import SshHost, require_host
+from splitbrain.harness.environments.ssh.hosts import SshHost, validate_host
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.systems.base import System
 
@@ -35,7 +35,7 @@ _TOKEN_DIGITS = 8
 
 
 class SshEnvironment(AgentEnvironment):
-    """Real processes on other people's machines, which need python3, and root or a sudo without a password."""
+    """Real processes on the user's machines, which need python3, and root or passwordless sudo."""
 
     name: ClassVar[str] = "ssh"
     capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
@@ -58,7 +58,7 @@ class SshEnvironment(AgentEnvironment):
         self._server_ports: dict[Node, int] = {}
 
     @classmethod
-    def unavailable(cls) -> str | None:
+    def why_unavailable(cls) -> str | None:
         try:
             import paramiko  # noqa: F401
         except ImportError as error:
@@ -69,9 +69,9 @@ class SshEnvironment(AgentEnvironment):
 
     async def setup(self) -> None:
         await self._require_distinct_machines()
-        await all_of(self._prepare_machine(node) for node in self.nodes)
-        await self._attach()
-        await all_of(self._prepare(node) for node in self.nodes)
+        await gather_all(self._prepare_machine(node) for node in self.nodes)
+        await self._connect_agents()
+        await gather_all(self._start_first_time(node) for node in self.nodes)
 
     async def _require_distinct_machines(self) -> None:
         """Raise `UsageError` if two hosts have one address. Names that cannot be resolved fail later, on connecting."""
@@ -79,27 +79,27 @@ class SshEnvironment(AgentEnvironment):
 
         async def resolve(node: Node) -> None:
             with suppress(UsageError, TimeoutError):
-                nodes.setdefault(await self._resolve(node), []).append(node)
+                nodes.setdefault(await self._resolve_address(node), []).append(node)
 
-        await all_of(map(resolve, self.nodes))
-        for address, twins in nodes.items():
-            if len(twins) > 1:
-                *first, last = sorted(twins, key=self.nodes.index)
+        await gather_all(map(resolve, self.nodes))
+        for address, sharing in nodes.items():
+            if len(sharing) > 1:
+                *first, last = sorted(sharing, key=self.nodes.index)
                 names = f"{', '.join(first)} and {last}"
                 raise UsageError(f"--hosts: {names} are the same machine, {address}: every node needs its own")
 
-    async def _resolve(self, node: Node) -> str:
+    async def _resolve_address(self, node: Node) -> str:
         """Return the address at which the other nodes reach it. Raises `UsageError`, TimeoutError."""
-        resolve = partial(node_address, self._hosts[node], self._connections[node].endpoint)
-        return await in_thread("resolve", resolve, _RESOLVE_DEADLINE_S)
+        resolve = partial(resolve_node_address, self._hosts[node], self._connections[node].endpoint)
+        return await run_in_thread("resolve", resolve, _RESOLVE_DEADLINE_S)
 
     async def _prepare_machine(self, node: Node) -> None:
         connection = self._connections[node]
         await connection.connect()
         await connection.gain_root()
         self._server_ports[node] = await connection.server_port()
-        address = await self._resolve(node)
-        directory = await installation.run_directory(connection, self._token_of(node))
+        address = await self._resolve_address(node)
+        directory = await installation.run_directory(connection, self._node_token(node))
         self._directories[node] = directory
         self._locations[node] = NodeLocation(
             node,
@@ -112,56 +112,56 @@ class SshEnvironment(AgentEnvironment):
 
     async def teardown(self) -> bool:
         await self._begin_teardown()
-        self._detach()
-        outcomes = await all_of(self._clean(node) for node in self._directories)
-        await all_of(connection.close() for connection in self._connections.values())
+        self._disconnect_agents()
+        outcomes = await gather_all(self._clean_machine(node) for node in self._directories)
+        await gather_all(connection.close() for connection in self._connections.values())
         return all(outcomes)
 
-    async def _clean(self, node: Node) -> bool:
+    async def _clean_machine(self, node: Node) -> bool:
         connection = self._connections[node]
         try:
             await connection.connect()
-            await installation.clean(connection, self._directories[node], f"{PREFIX}-{self._token_of(node)}-")
+            await installation.clean(connection, self._directories[node], f"{CHAIN_PREFIX}-{self._node_token(node)}-")
         except (EnvironmentFailure, UsageError) as error:
             self.say(f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}")
             return False
         return True
 
-    def remains(self) -> Mapping[str, object]:
+    def cleanup_record(self) -> Mapping[str, object]:
         access = {
             # `heal` may be called from another directory.
             name: str(value.resolve()) if isinstance(value, Path) else value
             for name, value in asdict(self._access).items()
         }
-        hosts = [{"token": self._token_of(node), "host": asdict(host)} for node, host in self._hosts.items()]
+        hosts = [{"token": self._node_token(node), "host": asdict(host)} for node, host in self._hosts.items()]
         return {"hosts": hosts, "access": access}
 
     @classmethod
-    async def reclaim(cls, remains: Mapping[str, object], say: Callable[[str], None]) -> None:
+    async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
         """See `Machines.reclaim`. Raises after cleaning every machine that can be reached."""
-        left = msgspec.convert(remains, _Remains)
+        run = msgspec.convert(record, _CleanupRecord)
         failures: list[str] = []
 
-        async def clean(abandoned: _Machine) -> None:
+        async def clean(machine: _MachineRecord) -> None:
             try:
-                await _reclaim_machine(abandoned, left.access, say)
+                await _reclaim_machine(machine, run.access, say)
             except EnvironmentFailure as failure:
                 failures.append(str(failure))
 
-        await all_of(clean(abandoned) for abandoned in left.hosts)
+        await gather_all(clean(machine) for machine in run.hosts)
         if failures:
             raise EnvironmentFailure("; ".join(dict.fromkeys(failures)))
 
     # -- nodes
 
-    def _token_of(self, node: Node) -> str:
-        """Return the name of the node's resources on its machine, which another node may share."""
+    def _node_token(self, node: Node) -> str:
+        """Return the token that names the node's resources. It differs between nodes, which may share a machine."""
         number = f"{self.nodes.index(node):02x}"
         return self._token[: _TOKEN_DIGITS - len(number)] + number
 
-    def _prefix(self, node: Node) -> str:
+    def _chain_prefix(self, node: Node) -> str:
         # Without the node's name, because the token is unique to it and names of chains are short.
-        return f"{PREFIX}-{self._token_of(node)}"
+        return f"{CHAIN_PREFIX}-{self._node_token(node)}"
 
     def _control_port(self, node: Node) -> int:
         return self._server_ports[node]
@@ -175,51 +175,51 @@ class SshEnvironment(AgentEnvironment):
         if self._system.service is None:
             await super().start(node)
         else:
-            await self._ask(node, "start", command=[], variables={})
+            await self._call_agent(node, "start", command=[], variables={})
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         connection = self._connections[node]
         try:
             await connection.connect()
-        except UsageError as error:  # it let us in before, so the machine has changed
+        except UsageError as error:  # the login worked before, so the machine has changed
             raise EnvironmentFailure(str(error)) from error
-        whole = installation.with_variables(self._directories[node], *command)
-        return await connection.open_channel(*whole, as_root=True)
+        full_command = installation.mark_command(self._directories[node], *command)
+        return await connection.open_channel(*full_command, as_root=True)
 
 
-async def _reclaim_machine(abandoned: _Machine, access: _Access, say: Callable[[str], None]) -> None:
+async def _reclaim_machine(machine: _MachineRecord, access: _AccessRecord, say: Callable[[str], None]) -> None:
     try:
-        connection = SshConnection(abandoned.host, access.access(), say)
+        connection = SshConnection(machine.host, access.access(), say)
         try:
             await connection.connect()
             await connection.gain_root()
-            directory = await installation.run_directory(connection, abandoned.token)
-            removed = await installation.clean(connection, directory, f"{PREFIX}-{abandoned.token}-")
+            directory = await installation.run_directory(connection, machine.token)
+            removed = await installation.clean(connection, directory, f"{CHAIN_PREFIX}-{machine.token}-")
         finally:
             await connection.close()
     except UsageError as error:  # not a mistake of the user now, but something has changed since the run
         raise EnvironmentFailure(str(error)) from error
     for line in removed:
-        say(f"{abandoned.host.node}: {line}")
+        say(f"{machine.host.node}: {line}")
 
 
-class _Access(msgspec.Struct):
+class _AccessRecord(msgspec.Struct):
     identity: str | None
     known_hosts: str | None
     accept_unknown_hosts: bool
 
     def access(self) -> SshAccess:
-        return SshAccess.of(self.identity, self.known_hosts, self.accept_unknown_hosts)
+        return SshAccess.from_names(self.identity, self.known_hosts, self.accept_unknown_hosts)
 
 
-class _Machine(msgspec.Struct):
+class _MachineRecord(msgspec.Struct):
     token: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{8}\Z")]
     host: SshHost
 
     def __post_init__(self) -> None:
-        require_host(self.host)
+        validate_host(self.host)
 
 
-class _Remains(msgspec.Struct):
-    hosts: list[_Machine]
-    access: _Access
+class _CleanupRecord(msgspec.Struct):
+    hosts: list[_MachineRecord]
+    access: _AccessRecord

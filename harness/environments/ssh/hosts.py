@@ -3,7 +3,7 @@
     --hosts n1=admin@10.0.0.1,n2=admin@10.0.0.2:2222    or a file with one of these per line; # starts a comment
     n1=admin@gateway.example:2201/10.0.0.1              ssh connects to the gateway, other nodes to 10.0.0.1
 
-Not responsible for connections, or for what ~/.ssh/config adds.
+See `authentication` for the defaults from ~/.ssh/config.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _MACHINE = (
 
 
 class SshHost(msgspec.Struct, frozen=True):
-    """One machine. What is None was not given, and follows from ~/.ssh/config or from the host name."""
+    """One machine. Fields that are None were not given, and come from ~/.ssh/config or the host name."""
 
     node: Node
     host: str
@@ -44,41 +44,41 @@ class SshHost(msgspec.Struct, frozen=True):
     """The IPv4 address at which the other nodes reach it, if ssh uses another one."""
 
 
-def ssh_hosts(option: str) -> tuple[SshHost, ...]:
+def parse_ssh_hosts(option: str) -> tuple[SshHost, ...]:
     """Return the hosts in the option: a list if it contains an equals sign, else a file with one host per line.
 
     Raises `UsageError`, which lists all mistakes in one line.
     """
     hosts: list[SshHost] = []
-    mistakes: list[str] = []
-    for where, text in entries(option):
+    errors: list[str] = []
+    for position, text in read_host_entries(option):
         try:
-            hosts.append(_host(text))
+            hosts.append(_parse_host(text))
         except ValueError as error:
-            mistakes.append(f"{where}{error}")
-    mistakes += repeated("name", [host.node for host in hosts])
-    mistakes += repeated("address", [host.address or host.host for host in hosts])
-    if not hosts and not mistakes:
-        mistakes.append("no hosts given")
-    if mistakes:
-        raise UsageError(f"--hosts: {'; '.join(mistakes)}; use, for example, {EXAMPLE}")
+            errors.append(f"{position}{error}")
+    errors += describe_duplicates("name", [host.node for host in hosts])
+    errors += describe_duplicates("address", [host.address or host.host for host in hosts])
+    if not hosts and not errors:
+        errors.append("no hosts given")
+    if errors:
+        raise UsageError(f"--hosts: {'; '.join(errors)}; use, for example, {EXAMPLE}")
     return tuple(hosts)
 
 
-def require_host(host: SshHost) -> None:
-    """Check a host that was read from a ledger. Raises ValueError if no `--hosts` could have produced it."""
+def validate_host(host: SshHost) -> None:
+    """Validate a host that was read from an undo log. Raises ValueError if no `--hosts` could have produced it."""
     user = "" if host.user is None else f"{host.user}@"
     name = f"[{host.host}]" if ":" in host.host else host.host
     port = "" if host.port is None else f":{host.port}"
     address = "" if host.address is None else f"/{host.address}"
-    if _host(f"{host.node}={user}{name}{port}{address}") != host:
+    if _parse_host(f"{host.node}={user}{name}{port}{address}") != host:
         raise ValueError(f"{host.node!r} is not a valid host")
 
 
-def entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str, str]]:
-    """Return the text for each host, with its position for error messages."""
+def read_host_entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str, str]]:
+    """Return (position, text) for each host. The position, such as `line 3: `, is a prefix for error messages."""
     if not option.strip():
-        return []  # Path would take it for the current directory
+        return []  # Path would treat it as the current directory
     if "=" in option:
         return [("", entry.strip()) for entry in option.split(",") if entry.strip()]
     try:
@@ -90,20 +90,22 @@ def entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str, str]]:
     return [(f"line {number}: ", line) for number, line in enumerate(stripped, 1) if line]
 
 
-def _host(text: str) -> SshHost:
+def _parse_host(text: str) -> SshHost:
     """Return the host that the text describes. Raises ValueError that says what is wrong."""
     name, separator, machine = (part.strip() for part in text.partition("="))
     if not separator:
         raise ValueError(f"{text!r} has no node name, as in NAME=USER@HOST:PORT")
     if not re.fullmatch(NODE_NAME, name):
         raise ValueError(f"{name!r} is not a valid node name: use letters, digits, - and _")
-    found = re.fullmatch(_MACHINE, machine)
-    if found is None:
+    match = re.fullmatch(_MACHINE, machine)
+    if match is None:
         raise ValueError(f"{name}: {machine!r} is not USER@HOST:PORT")
-    return SshHost(name, found["host"].strip("[]"), found["user"], _port(name, found["port"]), _address(name, found))
+    return SshHost(
+        name, match["host"].strip("[]"), match["user"], _parse_port(name, match["port"]), _parse_address(name, match)
+    )
 
 
-def _port(name: str, digits: str | None) -> int | None:
+def _parse_port(name: str, digits: str | None) -> int | None:
     if digits is None:
         return None
     if not 0 < int(digits[:6]) < 65536:
@@ -111,14 +113,15 @@ def _port(name: str, digits: str | None) -> int | None:
     return int(digits)
 
 
-def _address(name: str, found: re.Match[str]) -> str | None:
-    if found["address"] is None:
+def _parse_address(name: str, match: re.Match[str]) -> str | None:
+    if match["address"] is None:
         return None
     try:
-        return str(IPv4Address(found["address"]))
+        return str(IPv4Address(match["address"]))
     except ValueError:
-        raise ValueError(f"{name}: {found['address']!r} is not an IPv4 address") from None
+        raise ValueError(f"{name}: {match['address']!r} is not an IPv4 address") from None
 
 
-def repeated(what: str, values: Sequence[str]) -> list[str]:
-    return [f"duplicate {what} {value}" for value in dict.fromkeys(values) if values.count(value) > 1]
+def describe_duplicates(field: str, values: Sequence[str]) -> list[str]:
+    """Return an error message for each value that occurs more than once."""
+    return [f"duplicate {field} {value}" for value in dict.fromkeys(values) if values.count(value) > 1]

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.environments.members import node_of
+from splitbrain.harness.environments.members import member_node
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, positive
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import NothingToHit, View, choose
@@ -90,7 +90,7 @@ def _members(observed: ClusterObservation) -> dict[Node, str]:
     """Return the member at each node, as the leader reports it; none if no node leads, or during a change."""
     leading = [status for status in observed.statuses.values() if status.leads]
     names = max(leading, key=lambda status: status.term).members if leading else ()
-    members = {node_of(name): name for name in names}
+    members = {member_node(name): name for name in names}
     return members if len(members) == len(names) else {}
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from splitbrain.harness.agent.cpu_quota import cpu_quota
+from splitbrain.harness.agent.cpu_quota import read_cpu_quota
 from splitbrain.harness.agent.measurements import CpuQuota
 
 
@@ -18,19 +18,19 @@ def written(root: Path, files: dict[str, str]) -> Path:
 def test_cgroups_version_1(tmp_path: Path) -> None:
     statistics = "nr_periods 31\nnr_throttled 31\nthrottled_time 2305830956\nnr_bursts 0\nburst_time 0\n"
     files = {"cpu/cpu.stat": statistics, "cpu/cpu.cfs_quota_us": "5000\n", "cpu/cpu.cfs_period_us": "100000\n"}
-    assert cpu_quota(written(tmp_path, files)) == CpuQuota(5.0, 2305)
+    assert read_cpu_quota(written(tmp_path, files)) == CpuQuota(5.0, 2305)
     written(tmp_path, {"cpu/cpu.cfs_quota_us": "-1\n"})
-    assert cpu_quota(tmp_path) == CpuQuota(0.0, 2305)
+    assert read_cpu_quota(tmp_path) == CpuQuota(0.0, 2305)
 
 
 def test_cgroups_version_2(tmp_path: Path) -> None:
     statistics = "usage_usec 800\nuser_usec 400\nsystem_usec 400\nnr_periods 3\nnr_throttled 2\nthrottled_usec 8100\n"
     written(tmp_path, {"cpu.stat": statistics, "cpu.max": "10000 200000\n"})
-    assert cpu_quota(tmp_path) == CpuQuota(5.0, 8)
+    assert read_cpu_quota(tmp_path) == CpuQuota(5.0, 8)
     written(tmp_path, {"cpu.max": "max 100000\n"})
-    assert cpu_quota(tmp_path) == CpuQuota(0.0, 8)
+    assert read_cpu_quota(tmp_path) == CpuQuota(0.0, 8)
 
 
 def test_there_is_no_quota_without_kernel_support(tmp_path: Path) -> None:
-    assert cpu_quota(tmp_path) is None
-    assert cpu_quota(written(tmp_path, {"cpu.stat": "usage_usec 800\n", "cpu.max": "max 100000\n"})) is None
+    assert read_cpu_quota(tmp_path) is None
+    assert read_cpu_quota(written(tmp_path, {"cpu.stat": "usage_usec 800\n", "cpu.max": "max 100000\n"})) is None

@@ -29,7 +29,7 @@ Start = Callable[[str], None]
 
 @pytest.fixture
 def variables(tmp_path: Path) -> dict[str, str]:
-    found = faketime.variables(tmp_path)
+    found = faketime.environment_variables(tmp_path)
     if found is None:
         pytest.skip("libfaketime is not installed: install the package libfaketime")
     shift(tmp_path, "+0.000")
@@ -47,7 +47,7 @@ def start(tmp_path: Path, variables: dict[str, str]) -> Iterator[Start]:
         eventually("it runs", (tmp_path / "ready").exists, DEADLINE_S)
         state = process.state()
         assert state is not None
-        assert faketime.obstacle(state.pid, tmp_path) is None
+        assert faketime.find_obstacle(state.pid, tmp_path) is None
 
     yield start
     process.kill(DEADLINE_S)
@@ -63,7 +63,7 @@ def test_a_shift_is_seen_once_the_process_has_read_its_clock(
     tmp_path: Path, variables: dict[str, str], start: Start
 ) -> None:
     def measured() -> ClockShift | None:
-        seen = faketime.measure(tmp_path, variables)
+        seen = faketime.measure_shift(tmp_path, variables)
         return None if seen.off_ns is None else seen
 
     start("time")
@@ -80,11 +80,11 @@ def test_a_process_that_does_not_read_its_clock_is_no_evidence(
 ) -> None:
     start("monotonic")
     shift(tmp_path, "+7200.000")
-    assert faketime.measure(tmp_path, variables) == ClockShift()
+    assert faketime.measure_shift(tmp_path, variables) == ClockShift()
 
 
 def test_a_process_without_the_library_is_out_of_reach(tmp_path: Path) -> None:
-    assert "has not loaded libfaketime" in str(faketime.obstacle(os.getpid(), tmp_path))
+    assert "has not loaded libfaketime" in str(faketime.find_obstacle(os.getpid(), tmp_path))
 
 
 @pytest.mark.parametrize("folder", ["lib/aarch64-linux-gnu", "lib64", "lib", "local/lib"])

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.iptables_rules import loss_rules, marks, queue_rules
+from splitbrain.harness.agent.iptables_rules import loss_rules, queue_marks, queue_rules
 
 PEERS = ["10.0.0.1", "10.0.0.3"]
 
@@ -42,7 +42,7 @@ def test_there_are_no_rules_without_sources() -> None:
 
 @given(st.integers(0, 65535), st.integers(0, 65535))
 def test_queues_that_differ_modulo_eight_share_no_bit(first: int, second: int) -> None:
-    bits = [*marks(first), *marks(second)]
+    bits = [*queue_marks(first), *queue_marks(second)]
     assert all(0 < bit < 1 << 32 and bit.bit_count() == 1 for bit in bits)
     assert len(set(bits)) == (4 if first % 8 != second % 8 else 2)
 

@@ -18,12 +18,12 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.agent.background import can_spare
+from splitbrain.harness.agent.background import has_spare_memory
 from splitbrain.harness.agent.filters import FilterError, Filters
 from splitbrain.harness.agent.iptables_rules import drop_rules
 from splitbrain.harness.agent.measurements import DiskCounts
 from splitbrain.harness.agent.probe import Probe
-from splitbrain.harness.agent.process import Process, state_of
+from splitbrain.harness.agent.process import Process, read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 20.0
@@ -155,7 +155,7 @@ def test_a_node_survives_its_agent_and_is_found_by_the_next(tmp_path: Path) -> N
         assert line.ask("start", command=["sleep", "60"], variables={}) == {"ok": None}
         pid = line.ask("pause")["ok"]
     with agent(tmp_path) as line:
-        seen = state_of(pid)
+        seen = read_process_state(pid)
         assert seen is not None
         assert seen.code == "T"
         assert line.ask("resume") == {"ok": pid}
@@ -221,7 +221,7 @@ def test_memory_is_taken_until_it_is_released(tmp_path: Path) -> None:
 
 def test_a_tenth_of_the_memory_is_left_to_others() -> None:
     meminfo = "MemTotal:  1000 kB\nMemFree:  5 kB\nMemAvailable:  {} kB\nHugePages_Total:  0\n"
-    assert [can_spare(meminfo.format(available)) for available in (101, 100)] == [True, False]
+    assert [has_spare_memory(meminfo.format(available)) for available in (101, 100)] == [True, False]
 
 
 def test_files_are_replaced_atomically_and_read_in_chunks(tmp_path: Path) -> None:
@@ -253,24 +253,24 @@ def probes() -> Iterator[tuple[Probe, Probe, tuple[str, int]]]:
 def test_a_token_is_heard_with_the_address_of_its_sender() -> None:
     with probes() as (one, other, target):
         one.send("a", [target])
-        eventually("the token is heard", lambda: other.heard("a") == ["127.0.0.1"], DEADLINE_S)
-        assert other.heard("b") == []
-        assert one.heard("a") == []
+        eventually("the token is heard", lambda: other.senders("a") == ["127.0.0.1"], DEADLINE_S)
+        assert other.senders("b") == []
+        assert one.senders("a") == []
 
 
 def test_old_tokens_are_forgotten() -> None:
     with probes() as (one, other, target):
         for number in range(200):
             one.send(str(number), [target])
-            eventually(f"{number} is heard", partial(other.heard, str(number)), DEADLINE_S)
-        assert other.heard("0") == []
-        assert other.heard("199") == ["127.0.0.1"]
+            eventually(f"{number} is heard", partial(other.senders, str(number)), DEADLINE_S)
+        assert other.senders("0") == []
+        assert other.senders("199") == ["127.0.0.1"]
 
 
 def test_probes_to_unreachable_addresses_are_ignored() -> None:
     with probes() as (one, _, target):
         one.send("a", [("192.0.2.1", 9), ("255.255.255.255", 9), ("127.0.0.3", target[1])])
-        assert one.heard("a") == []
+        assert one.senders("a") == []
 
 
 # -- filters
@@ -329,8 +329,8 @@ def test_rejected_rules_are_one_line_and_change_nothing(filters: Filters) -> Non
     before = rules()
     with pytest.raises(FilterError, match=r"^iptables-restore: .*NO_SUCH_TARGET"):
         filters.install("partition", ["-A SB-test-n1-partition -s 127.0.0.1 -j NO_SUCH_TARGET"])
-    assert not filters.accepts(["-A SB-test-n1-try -s nobody -j DROP"])
-    assert filters.accepts(["-A SB-test-n1-try -s 127.0.0.1 -j DROP"])
+    assert not filters.supports_rules(["-A SB-test-n1-try -s nobody -j DROP"])
+    assert filters.supports_rules(["-A SB-test-n1-try -s 127.0.0.1 -j DROP"])
     assert rules() == before
 
 
@@ -376,7 +376,7 @@ def test_the_verb_end_kills_every_process(tmp_path: Path) -> None:
 
 def living(groups: Sequence[int]) -> list[int]:
     """Return the processes in the groups, without those that have ended and wait for init to reap them."""
-    found = [state for path in Path("/proc").glob("[0-9]*") if (state := state_of(int(path.name)))]
+    found = [state for path in Path("/proc").glob("[0-9]*") if (state := read_process_state(int(path.name)))]
     return [state.pid for state in found if state.group in groups and state.code not in "ZX"]
 
 

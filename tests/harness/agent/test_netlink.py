@@ -15,8 +15,8 @@ from splitbrain.harness.agent.netlink import (
     Packet,
     PacketVerdict,
     QueueSocket,
-    configuration,
-    error_code,
+    configuration_message,
+    parse_error_code,
     parse_packet,
     verdict_message,
 )
@@ -31,7 +31,7 @@ def message(*parts: str) -> bytes:
 
 
 def test_a_queue_is_configured_by_one_message() -> None:
-    assert configuration(7, 65536) == message(
+    assert configuration_message(7, 65536) == message(
         "40000000 0203 0500 00000000 00000000",  # 64 bytes, CONFIG of subsystem 3, request and acknowledge
         "00 00 0007",  # nfgenmsg: queue 7
         "0800 0100 01 00 0002",  # bind, AF_INET
@@ -68,9 +68,9 @@ def test_a_packet_without_cap_len_has_the_size_of_its_payload() -> None:
 def test_acknowledgements_and_errors_are_distinguished() -> None:
     acknowledged = message("24000000 0200 0000 00000000 00000000", "00000000", "00" * 16)
     refused = message("24000000 0200 0000 00000000 00000000", "f0ffffff", "00" * 16)
-    assert error_code(acknowledged) == 0
-    assert error_code(refused) == errno.EBUSY
-    assert error_code(message(*PACKET)) == errno.ENOMSG
+    assert parse_error_code(acknowledged) == 0
+    assert parse_error_code(refused) == errno.EBUSY
+    assert parse_error_code(message(*PACKET)) == errno.ENOMSG
     assert parse_packet(refused) is None
 
 
@@ -93,6 +93,6 @@ def test_a_queue_has_one_owner() -> None:
 @pytest.mark.local
 def test_a_verdict_on_a_missing_packet_is_not_an_error() -> None:
     queue = QueueSocket(3, 10)
-    queue.give([PacketVerdict(99, ACCEPT, 0)])
+    queue.send_verdicts([PacketVerdict(99, ACCEPT, 0)])
     assert list(queue.receive(10)) == []
     queue.close()

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness.agent.iptables_rules import queue_rules
 from splitbrain.harness.agent.netlink import QueueSocket
 from splitbrain.harness.agent.nfqueue import PacketQueue
-from splitbrain.harness.agent.traffic_shaping import Fate, Scheduler, Traffic
+from splitbrain.harness.agent.traffic_shaping import PacketSchedule, Scheduler, Traffic
 from support.waiting import eventually
 
 pytestmark = pytest.mark.local
@@ -116,7 +116,7 @@ def test_packets_pass_a_full_queue() -> None:
 def test_missed_packets_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     decide, go = Scheduler.decide, threading.Event()
 
-    def decide_when_told(scheduler: Scheduler, now_ns: int, size: int) -> Fate:
+    def decide_when_told(scheduler: Scheduler, now_ns: int, size: int) -> PacketSchedule:
         go.wait(DEADLINE_S)
         return decide(scheduler, now_ns, size)
 

@@ -27,7 +27,7 @@ import pytest
 
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.node_image import archive, node_image
+from splitbrain.harness.environments.docker.node_image import archive_context, ensure_node_image
 from support import ROOT, SUPPORT
 from support.leftovers import engine_client
 
@@ -260,7 +260,7 @@ def local() -> Iterator[Run]:
 @contextmanager
 def two_containers() -> Iterator[Run]:
     name = f"splitbrain-wire-{secrets.token_hex(4)}"
-    image = asyncio.run(node_image(DockerEngine(), print, None))
+    image = asyncio.run(ensure_node_image(DockerEngine(), print, None))
     wire = ["env", "PYTHONPATH=/opt", "python3", "/opt/packet_probe.py"]
     with engine_client() as client:
         try:
@@ -277,19 +277,21 @@ def two_containers() -> Iterator[Run]:
             assert next(echo).startswith(b"ready")
             yield run
         finally:
-            for container in containers.containers_of(client, name):
+            for container in containers.list_containers(client, name):
                 containers.remove_container(client, container)
-            for network in containers.networks_of(client, name):
+            for network in containers.list_networks(client, name):
                 containers.remove_network(client, network)
 
 
 def start(client: DockerClient, run: str, image: str, address: str) -> str:
     """Return the name of a new container with the agent and the probe in /opt."""
     name = f"{run}-{address}"
-    labels = containers.labels(run) | {"splitbrain.test": "1"}
+    labels = containers.run_labels(run) | {"splitbrain.test": "1"}
     containers.create_container(client, containers.ContainerSpec(name, "wire", image, run, address, labels))
     files = {f"agent/{file.name}": file.read_bytes() for file in AGENT.glob("*.py")}
     client.api.put_archive(
-        name, "/opt", io.BytesIO(archive({**files, "packet_probe.py": (SUPPORT / "packet_probe.py").read_bytes()}))
+        name,
+        "/opt",
+        io.BytesIO(archive_context({**files, "packet_probe.py": (SUPPORT / "packet_probe.py").read_bytes()})),
     )
     return name

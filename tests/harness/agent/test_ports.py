@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from splitbrain.harness.agent.ports import Port
-from splitbrain.harness.agent.process import ProcessState, descendants, state_of
+from splitbrain.harness.agent.process import ProcessState, descendants, read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 10.0
@@ -20,7 +20,7 @@ DEADLINE_S = 10.0
 
 def family() -> list[ProcessState]:
     """Return this process and its children, at which to look first."""
-    own = state_of(os.getpid())
+    own = read_process_state(os.getpid())
     assert own is not None
     return [own, *descendants(own.pid)]
 
@@ -47,12 +47,12 @@ def test_others_who_have_the_port_at_another_address_do_not_count() -> None:
         port = server.getsockname()[1]
         assert Port(port, "127.0.0.1", family).listeners() == ()
         assert len(Port(port, "127.0.0.2", family).listeners()) == 1
-        assert len(Port(port, likely=family).listeners()) == 1
+        assert len(Port(port, candidates=family).listeners()) == 1
 
 
 def test_connections_and_closed_sockets_do_not_count() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        port = Port(server.getsockname()[1], likely=family)
+        port = Port(server.getsockname()[1], candidates=family)
         connected = socket.create_connection(server.getsockname())
         accepted, _ = server.accept()
         assert len(port.listeners()) == 1
@@ -63,13 +63,13 @@ def test_connections_and_closed_sockets_do_not_count() -> None:
 def test_every_process_that_shares_the_socket_is_found_with_its_present_state() -> None:
     """As with servers that fork their workers."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        port = Port(server.getsockname()[1], likely=family)
+        port = Port(server.getsockname()[1], candidates=family)
         assert len(port.listeners()) == 1
         command = [sys.executable, "-c", "import time; time.sleep(600)"]
         with subprocess.Popen(command, pass_fds=[server.fileno()]) as worker:
             server.close()
             try:
-                port = Port(port._number, likely=family)
+                port = Port(port._number, candidates=family)
                 eventually("it has started", lambda: [one.pid for one in port.listeners()] == [worker.pid], DEADLINE_S)
                 worker.send_signal(signal.SIGSTOP)
                 eventually("it is stopped", lambda: port.listeners()[0].is_stopped, DEADLINE_S)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.process import Process, ProcessError, state_of
+from splitbrain.harness.agent.process import Process, ProcessError, read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 10.0
@@ -72,7 +72,7 @@ def test_a_reused_pid_is_not_taken_for_the_process(tmp_path: Path) -> None:
             assert process.state() is None
             for act in (process.kill, process.stop, process.pause, process.resume):
                 assert act(DEADLINE_S) is None
-            seen = state_of(stranger.pid)
+            seen = read_process_state(stranger.pid)
             assert seen is not None
             assert seen.code in "SRD"
         finally:
@@ -120,7 +120,9 @@ def test_children_are_killed_with_the_process(started: Callable[..., Process], t
     eventually("it says its number", lambda: log.exists() and log.read_text().endswith("\n"), DEADLINE_S)
     child = int(log.read_text())
     process.kill(DEADLINE_S)
-    eventually("the child has ended", lambda: (seen := state_of(child)) is None or seen.code in "ZX", DEADLINE_S)
+    eventually(
+        "the child has ended", lambda: (seen := read_process_state(child)) is None or seen.code in "ZX", DEADLINE_S
+    )
 
 
 def test_an_exited_process_is_not_running(started: Callable[..., Process]) -> None:
@@ -160,14 +162,16 @@ def test_signals_reach_children_with_process_groups_of_their_own(
         eventually("the child has a group of its own", lambda: child_with_group(tmp_path / "child"), DEADLINE_S)
     )
     process.pause(DEADLINE_S)
-    eventually("the child is stopped", lambda: (seen := state_of(child)) and seen.code == "T", DEADLINE_S)
+    eventually("the child is stopped", lambda: (seen := read_process_state(child)) and seen.code == "T", DEADLINE_S)
     process.resume(DEADLINE_S)
     process.kill(DEADLINE_S)
-    eventually("the child has ended", lambda: (seen := state_of(child)) is None or seen.code in "ZX", DEADLINE_S)
+    eventually(
+        "the child has ended", lambda: (seen := read_process_state(child)) is None or seen.code in "ZX", DEADLINE_S
+    )
 
 
 def child_with_group(file: Path) -> int | None:
     """Return the pid in the file once that process leads a group."""
     text = file.read_text() if file.exists() else ""
-    seen = state_of(int(text)) if text.strip() else None
+    seen = read_process_state(int(text)) if text.strip() else None
     return seen.pid if seen and seen.group == seen.pid else None

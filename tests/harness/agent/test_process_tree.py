@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.process import state_of
-from splitbrain.harness.agent.process_tree import NodeTree, ending
-from splitbrain.harness.agent.supervisor import MOST_LOG_BYTES, read_log, shorten_log
+from splitbrain.harness.agent.process import read_process_state
+from splitbrain.harness.agent.process_tree import NodeTree, decode_exit_status
+from splitbrain.harness.agent.supervisor import MAX_LOG_BYTES, read_log, shorten_log
 from support.waiting import eventually
 
 DEADLINE_S = 10.0
@@ -55,7 +55,7 @@ def server_of(node: NodeTree) -> int:
 
 
 def code_of(pid: int) -> str:
-    state = state_of(pid)
+    state = read_process_state(pid)
     return state.code if state else "X"
 
 
@@ -70,8 +70,8 @@ def test_signals_reach_a_server_however_it_was_started(node: NodeTree, way: str)
     assert code_of(server) in "SRD"
     assert node.kill(DEADLINE_S) is not None
     assert code_of(server) in "ZX"
-    assert node.family() == []
-    assert not any(one.signal for one in node.endings()), "the agent has ended it"
+    assert node.tree() == []
+    assert not any(one.signal for one in node.unexpected_exits()), "the agent has ended it"
 
 
 def test_processes_of_others_are_never_hit(node: NodeTree, tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_what_an_earlier_command_has_left_does_not_stay_beside_the_next(node: No
 )
 def test_how_a_node_ended_by_itself_is_known(node: NodeTree, command: str, ended: tuple[object, ...]) -> None:
     start(node, command)
-    (seen,) = eventually("it has ended", node.endings, DEADLINE_S)
+    (seen,) = eventually("it has ended", node.unexpected_exits, DEADLINE_S)
     assert seen[1:4] == ended
 
 
@@ -121,10 +121,10 @@ def test_a_node_that_ends_while_it_is_looked_at_is_not_taken_for_killed(node, tm
 
     def end_now():
         (tmp_path / "go").touch()
-        eventually("its keeper has ended", lambda: node._keeper.state() is None, DEADLINE_S)
+        eventually("its keeper has ended", lambda: node._supervisor.state() is None, DEADLINE_S)
 
     monkeypatch.setattr(node, "state", end_now)
-    assert [ending.code for ending in node.endings()] == [3]
+    assert [ending.code for ending in node.unexpected_exits()] == [3]
 
 
 def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node: NodeTree) -> None:
@@ -133,7 +133,9 @@ def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node
     assert state is not None
     os.kill(state.parent, signal.SIGKILL)
     os.kill(state.pid, signal.SIGKILL)
-    assert eventually("it has ended", node.endings, DEADLINE_S) == [ending(state.pid, -signal.SIGKILL)]
+    assert eventually("it has ended", node.unexpected_exits, DEADLINE_S) == [
+        decode_exit_status(state.pid, -signal.SIGKILL)
+    ]
 
 
 def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
@@ -144,33 +146,35 @@ def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
 
 def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent_did_it(node: NodeTree) -> None:
     start(node, WAYS["as a daemon without its environment"])
-    node.servers.add(server_of(node))
+    node.listener_pids.add(server_of(node))
     node.kill(DEADLINE_S)
     node.pid_file.with_name("pid").unlink()
     start(node, WAYS["as a daemon without its environment"])
-    node.servers.add(server := server_of(node))
-    eventually("it is an orphan", lambda: state_of(server).parent == node.state().parent, DEADLINE_S)
+    node.listener_pids.add(server := server_of(node))
+    eventually("it is an orphan", lambda: read_process_state(server).parent == node.state().parent, DEADLINE_S)
     os.kill(server, signal.SIGKILL)
-    assert eventually("it has ended", node.endings, DEADLINE_S) == [ending(server, -signal.SIGKILL)]
+    assert eventually("it has ended", node.unexpected_exits, DEADLINE_S) == [
+        decode_exit_status(server, -signal.SIGKILL)
+    ]
 
 
 def test_a_long_log_keeps_its_beginning_and_its_end_while_the_node_runs(node: NodeTree, tmp_path: Path) -> None:
     log = tmp_path / "node.log"
-    flood = f"echo first; yes chatter | head -c {4 * MOST_LOG_BYTES}; : >flooded"
+    flood = f"echo first; yes chatter | head -c {4 * MAX_LOG_BYTES}; : >flooded"
     start(node, f"{flood}; until [ -e go ]; do sleep 0.02; done; echo last; exec sleep 600")
     eventually("it has flooded", (tmp_path / "flooded").exists, DEADLINE_S)
-    eventually("the log is short", lambda: log.stat().st_size <= MOST_LOG_BYTES, DEADLINE_S)
+    eventually("the log is short", lambda: log.stat().st_size <= MAX_LOG_BYTES, DEADLINE_S)
     (tmp_path / "go").touch()
     eventually("the log goes on", lambda: read_log(log).endswith(b"last\n"), DEADLINE_S)
     assert read_log(log).startswith(b"first\nchatter\n")
     assert read_log(log).count(b"the middle of this log was removed") == 1
 
 
-@pytest.mark.parametrize("size", [0, MOST_LOG_BYTES, MOST_LOG_BYTES + 1])
+@pytest.mark.parametrize("size", [0, MAX_LOG_BYTES, MAX_LOG_BYTES + 1])
 def test_a_log_is_read_as_it_would_be_shortened(tmp_path: Path, size: int) -> None:
     log, whole = tmp_path / "node.log", os.urandom(size)
     log.write_bytes(whole)
     read = read_log(log)
     shorten_log(log)
-    assert (read == log.read_bytes(), read == whole) == (True, size <= MOST_LOG_BYTES)
+    assert (read == log.read_bytes(), read == whole) == (True, size <= MAX_LOG_BYTES)
     assert (read[:99], read[-99:]) == (whole[:99], whole[-99:])

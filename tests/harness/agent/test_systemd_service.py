@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.systemd_service import Service
+from splitbrain.harness.agent.systemd_service import SystemdService
 from splitbrain.harness.environments.ssh import installation
 
 DEADLINE_S = 20.0
@@ -67,13 +67,13 @@ def is_active() -> bool:
 
 def test_a_unit_is_started_killed_and_paused_and_becomes_what_it_was(systemd: Path, directory: Path) -> None:
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
-    service = Service("demo", directory)
+    service = SystemdService("demo", directory)
     first = service.state()
     assert first is not None
     service.start([], directory, directory, {})
     assert service.state()._replace(code=first.code) == first, "it was running"
     assert service.pause(DEADLINE_S) == first.pid
-    assert Service("demo", directory).state().code == "T", "a second agent finds it"
+    assert SystemdService("demo", directory).state().code == "T", "a second agent finds it"
     service.resume(DEADLINE_S)
     assert service.kill(DEADLINE_S) == first.pid
     assert service.state() is None, "nobody starts it again"
@@ -83,7 +83,7 @@ def test_a_unit_is_started_killed_and_paused_and_becomes_what_it_was(systemd: Pa
 
 
 def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, directory: Path) -> None:
-    service = Service("demo", directory)
+    service = SystemdService("demo", directory)
     assert service.state() is None
     service.start([], directory, directory, {})
     assert service.state() is not None
@@ -96,7 +96,7 @@ def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, direct
 @pytest.mark.parametrize("trouble", ["limit-hit", "late"])
 def test_a_unit_starts_that_was_started_often_or_is_ready_late(systemd: Path, directory: Path, trouble: str) -> None:
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
-    service = Service("demo", directory)
+    service = SystemdService("demo", directory)
     for start in (lambda: service.start([], directory, directory, {}), lambda: clean(directory)):
         service.kill(DEADLINE_S)
         systemd.with_name(trouble).touch()

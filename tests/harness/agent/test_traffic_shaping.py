@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.traffic_shaping import BACKLOG_MS, REORDER_DELAY_MS, Fate, Scheduler, Traffic
+from splitbrain.harness.agent.traffic_shaping import BACKLOG_MS, REORDER_DELAY_MS, PacketSchedule, Scheduler, Traffic
 from support.sweeps import sweep
 
 MS = 1_000_000
@@ -35,7 +35,7 @@ def traffics(draw: st.DrawFn) -> Traffic:
     )
 
 
-def decide(traffic: Traffic, gaps_and_sizes: list[tuple[int, int]], seed: int = 1) -> list[tuple[int, Fate]]:
+def decide(traffic: Traffic, gaps_and_sizes: list[tuple[int, int]], seed: int = 1) -> list[tuple[int, PacketSchedule]]:
     """Return the arrival time and the fate of each packet."""
     scheduler, now_ns, fates = Scheduler(traffic, Random(seed)), 0, []
     for gap_ns, size in gaps_and_sizes:
@@ -44,7 +44,7 @@ def decide(traffic: Traffic, gaps_and_sizes: list[tuple[int, int]], seed: int = 
     return fates
 
 
-def long_run(traffic: Traffic, gap_ns: int = MS, seed: int = 1, count: int = MANY) -> list[tuple[int, Fate]]:
+def long_run(traffic: Traffic, gap_ns: int = MS, seed: int = 1, count: int = MANY) -> list[tuple[int, PacketSchedule]]:
     return decide(traffic, [(gap_ns, 100)] * count, seed)
 
 
@@ -57,7 +57,7 @@ def share(flags: list[bool]) -> float:
 
 @given(packets)
 def test_default_traffic_changes_nothing(gaps_and_sizes: list[tuple[int, int]]) -> None:
-    assert all(fate == Fate((now_ns,), False) for now_ns, fate in decide(Traffic(), gaps_and_sizes))
+    assert all(fate == PacketSchedule((now_ns,), False) for now_ns, fate in decide(Traffic(), gaps_and_sizes))
 
 
 @given(traffics(), packets, st.integers())
@@ -131,7 +131,7 @@ def test_simultaneous_packets_leave_at_the_rate(sizes: list[int], rate_kbit: flo
 def test_fractions_are_as_requested(fraction: float, seed: int) -> None:
     count = int(MANY / 9 * (1 - fraction) / fraction)  # the relative error is the same for each fraction
 
-    def fates(traffic: Traffic) -> list[Fate]:
+    def fates(traffic: Traffic) -> list[PacketSchedule]:
         return [fate for _, fate in long_run(traffic, seed=seed, count=count)]
 
     lost = [not fate.releases_ns for fate in fates(Traffic(loss=fraction))]

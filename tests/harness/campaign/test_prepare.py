@@ -23,7 +23,7 @@ def made(monkeypatch):
             raise asked.failure
         asked.append((base, packages))
 
-    monkeypatch.setattr(runner, "node_image", node_image)
+    monkeypatch.setattr(runner, "ensure_node_image", node_image)
     monkeypatch.setenv("SPLITBRAIN_BASE_IMAGE", "debian:bookworm")
     return asked
 

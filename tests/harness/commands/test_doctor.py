@@ -14,7 +14,7 @@ from splitbrain.harness.commands.doctor import CHECKS, doctor_command
 @pytest.fixture
 def no_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/nothing.sock")
-    doctor._engine.cache_clear()
+    doctor._require_engine.cache_clear()
 
 
 def test_with_json_nothing_else_is_printed(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Node
-from splitbrain.harness.environments.docker.node_image import archive
+from splitbrain.harness.environments.docker.node_image import archive_context
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.systems.base import System
 from support import gossip
@@ -150,7 +150,7 @@ def scratch_image(tmp_path_factory: pytest.TempPathFactory) -> str:
     source = Path(gossip.__file__).with_suffix(".c")
     subprocess.run(["gcc", "-static", "-O1", "-o", program, source], check=True, timeout=60)
     recipe = b'FROM scratch\nCOPY gossip /\nUSER 1234\nENTRYPOINT ["/gossip"]\n'
-    context, tag = archive({"Dockerfile": recipe, "gossip": program.read_bytes()}), gossip.StaticGossip.image
+    context, tag = archive_context({"Dockerfile": recipe, "gossip": program.read_bytes()}), gossip.StaticGossip.image
     on_engine(lambda client: client.images.build(fileobj=io.BytesIO(context), custom_context=True, tag=tag, rm=True))
     return tag  # the image stays, since another process may be using it; it is as small as the program
 

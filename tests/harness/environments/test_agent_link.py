@@ -79,7 +79,7 @@ class Agents:
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch):
-    monkeypatch.setattr(agent_link, "_FIRST_PAUSE_S", 0.001)
+    monkeypatch.setattr(agent_link, "_INITIAL_BACKOFF_S", 0.001)
 
 
 def talk(agents, test, attempts=5):
@@ -95,7 +95,7 @@ def talk(agents, test, attempts=5):
 
 def test_a_question_is_a_line_with_a_number_and_gets_its_answer():
     agents = Agents(echo)
-    assert talk(agents, lambda link: link.ask("say", {"word": "hello"})) == "hello"
+    assert talk(agents, lambda link: link.call("say", {"word": "hello"})) == "hello"
     assert agents.channels[0].questions == [{"word": "hello", "id": 1, "verb": "say"}]
     assert agents.channels[0].closed
 
@@ -104,7 +104,7 @@ def test_answers_in_any_order_and_in_pieces_meet_their_questions():
     agents = Agents(silent)
 
     async def test(link):
-        asking = [asyncio.create_task(link.ask("say", {"word": word})) for word in "abc"]
+        asking = [asyncio.create_task(link.call("say", {"word": word})) for word in "abc"]
         await async_eventually(
             "all three are asked", lambda: agents.channels and len(agents.channels[0].questions) == 3, DEADLINE_S
         )
@@ -120,7 +120,7 @@ def test_answers_in_any_order_and_in_pieces_meet_their_questions():
 def test_what_an_agent_refuses_is_a_failure_and_is_not_asked_again():
     agents = Agents(lambda question: {"id": question["id"], "error": "iptables: no"})
     with pytest.raises(EnvironmentFailure, match=r"^n1: drop: iptables: no$"):
-        talk(agents, lambda link: link.ask("drop", {}))
+        talk(agents, lambda link: link.call("drop", {}))
     assert len(agents.channels) == 1
     assert len(agents.channels[0].questions) == 1
 
@@ -130,8 +130,8 @@ def test_no_answer_in_time_is_a_failure_and_the_next_question_gets_a_new_agent()
 
     async def test(link):
         with pytest.raises(EnvironmentFailure, match=r"^n1: kill: no answer within 0 s$"):
-            await link.ask("kill", {}, deadline_s=0.05)
-        return await link.ask("say", {"word": "again"})
+            await link.call("kill", {}, deadline_s=0.05)
+        return await link.call("say", {"word": "again"})
 
     assert talk(agents, test) == "again"
     assert [channel.closed for channel in agents.channels] == [True, True]
@@ -142,8 +142,8 @@ def test_an_answer_that_comes_too_late_answers_nothing_else():
 
     async def test(link):
         with pytest.raises(EnvironmentFailure):
-            await link.ask("say", {"word": "first"}, deadline_s=0.05)
-        asking = asyncio.create_task(link.ask("say", {"word": "second"}))
+            await link.call("say", {"word": "first"}, deadline_s=0.05)
+        asking = asyncio.create_task(link.call("say", {"word": "second"}))
         await async_eventually(
             "the new agent is asked", lambda: len(agents.channels) == 2 and agents.channels[1].questions, DEADLINE_S
         )
@@ -158,7 +158,7 @@ def test_an_answer_that_comes_too_late_answers_nothing_else():
 @pytest.mark.parametrize("end", [b"", OSError("reset"), b"Traceback: not a reply\n"], ids=["end", "error", "noise"])
 def test_a_question_whose_channel_was_lost_is_asked_again(end):
     agents = Agents(dying(end), dying(end), echo)
-    assert talk(agents, lambda link: link.ask("say", {"word": "hello"})) == "hello"
+    assert talk(agents, lambda link: link.call("say", {"word": "hello"})) == "hello"
     assert len(agents.channels) == 3
     assert all(len(channel.questions) == 1 for channel in agents.channels)
 
@@ -167,10 +167,10 @@ def test_a_channel_that_was_lost_meanwhile_is_made_anew():
     agents = Agents(echo)
 
     async def test(link):
-        await link.ask("say", {"word": "one"})
+        await link.call("say", {"word": "one"})
         agents.channels[0].say(b"")
-        await async_eventually("the loss is noticed", lambda: link._wire.lost, DEADLINE_S)
-        return await link.ask("say", {"word": "two"})
+        await async_eventually("the loss is noticed", lambda: link._session.is_lost, DEADLINE_S)
+        return await link.call("say", {"word": "two"})
 
     assert talk(agents, test) == "two"
     assert len(agents.channels) == 2
@@ -180,7 +180,7 @@ def test_every_question_that_was_open_on_a_lost_channel_is_asked_again():
     agents = Agents(silent, echo)
 
     async def test(link):
-        asking = [asyncio.create_task(link.ask("say", {"word": word})) for word in "abc"]
+        asking = [asyncio.create_task(link.call("say", {"word": word})) for word in "abc"]
         await async_eventually(
             "all three are asked", lambda: agents.channels and len(agents.channels[0].questions) == 3, DEADLINE_S
         )
@@ -202,20 +202,20 @@ def test_an_agent_that_cannot_be_reached_is_a_failure_after_all_attempts_and_is_
         link = AgentLink("n1", connect, attempts=3)
         for _ in range(2):
             with pytest.raises(EnvironmentFailure, match=r"^n1: its agent cannot be reached: refused$"):
-                await link.ask("say", {})
+                await link.call("say", {})
         assert len(tried) == 3, "the second question does not wait for attempts of its own"
 
     asyncio.run(test())
 
 
 def test_an_agent_that_could_not_be_reached_is_tried_again_after_a_respite(monkeypatch):
-    monkeypatch.setattr(agent_link, "_RESPITE_S", 0.0)
+    monkeypatch.setattr(agent_link, "_COOLDOWN_S", 0.0)
     agents = Agents(ConnectionRefusedError("refused"), echo)
 
     async def test(link):
         with pytest.raises(EnvironmentFailure):
-            await link.ask("say", {})
-        return await link.ask("say", {"word": "there"})
+            await link.call("say", {})
+        return await link.call("say", {"word": "there"})
 
     assert talk(agents, test, attempts=1) == "there"
 
@@ -226,8 +226,8 @@ def test_whoever_gives_up_a_channel_does_not_take_the_next_one_with_it():
     agents = Agents(silent, silent, echo)
 
     async def test(link):
-        slow = asyncio.create_task(link.ask("say", {"word": "slow"}, deadline_s=20))
-        hasty = asyncio.create_task(link.ask("say", {"word": "hasty"}, deadline_s=0.05))
+        slow = asyncio.create_task(link.call("say", {"word": "slow"}, deadline_s=20))
+        hasty = asyncio.create_task(link.call("say", {"word": "hasty"}, deadline_s=0.05))
         await async_eventually(
             "both are asked", lambda: agents.channels and len(agents.channels[0].questions) == 2, DEADLINE_S
         )
@@ -235,7 +235,7 @@ def test_whoever_gives_up_a_channel_does_not_take_the_next_one_with_it():
         async def third():
             with pytest.raises(EnvironmentFailure):
                 await hasty
-            return await link.ask("say", {"word": "third"}, deadline_s=20)
+            return await link.call("say", {"word": "third"}, deadline_s=20)
 
         asking = asyncio.create_task(third())
         await async_eventually(

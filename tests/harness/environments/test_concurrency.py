@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.concurrency import all_of, in_thread, run_program
+from splitbrain.harness.environments.concurrency import gather_all, run_in_thread, run_program
 from splitbrain.harness.errors import EnvironmentFailure
 from support.waiting import eventually
 
@@ -29,18 +29,18 @@ def test_all_calls_finish_before_a_failure_is_raised() -> None:
         return name
 
     async def main() -> None:
-        assert await all_of([call("a", 0, False), call("b", 0, False)]) == ["a", "b"]
+        assert await gather_all([call("a", 0, False), call("b", 0, False)]) == ["a", "b"]
         with pytest.raises(EnvironmentFailure, match=r"^quick$"):
-            await all_of([call("quick", 0, True), call("slow", 0.05, False)])
+            await gather_all([call("quick", 0, True), call("slow", 0.05, False)])
 
     asyncio.run(main())
     assert finished == ["a", "b", "quick", "slow"]
 
 
 def test_a_blocking_call_returns_its_result_or_raises_its_exception() -> None:
-    assert asyncio.run(in_thread("test", lambda: 7, 30)) == 7
+    assert asyncio.run(run_in_thread("test", lambda: 7, 30)) == 7
     with pytest.raises(ZeroDivisionError):
-        asyncio.run(in_thread("test", lambda: 1 // 0, 30))
+        asyncio.run(run_in_thread("test", lambda: 1 // 0, 30))
 
 
 def test_a_blocking_call_that_fails_after_its_deadline_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
@@ -54,7 +54,7 @@ def test_a_blocking_call_that_fails_after_its_deadline_logs_nothing(caplog: pyte
 
     async def main() -> None:
         with pytest.raises(TimeoutError):
-            await in_thread("fails late", fail, 0.05)
+            await run_in_thread("fails late", fail, 0.05)
         (caller,) = (thread for thread in threading.enumerate() if thread.name == "fails late")
         late.set()
         await asyncio.to_thread(caller.join, 30)

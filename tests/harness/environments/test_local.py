@@ -28,7 +28,7 @@ class Refusing(System):
         return ["/no/such/program"]
 
 
-@pytest.mark.skipif(namespace.inside(), reason="asks what happens outside")
+@pytest.mark.skipif(namespace.is_inside(), reason="asks what happens outside")
 def test_setup_is_refused_outside_the_namespace(echo: System, session: Session) -> None:
     async def unreachable() -> None:
         raise AssertionError("setup must not succeed")
@@ -40,8 +40,8 @@ def test_setup_is_refused_outside_the_namespace(echo: System, session: Session) 
 @pytest.mark.local
 def test_missing_libfaketime_is_reported_with_its_package(echo: System, session: Session) -> None:
     class Without(LocalEnvironment):
-        async def _ask(self, node: str, verb: str, **arguments: object) -> object:
-            return None if verb == "faketime" else await super()._ask(node, verb, **arguments)
+        async def _call_agent(self, node: str, verb: str, **arguments: object) -> object:
+            return None if verb == "faketime" else await super()._call_agent(node, verb, **arguments)
 
     async def unreachable(environment: AgentEnvironment) -> None:
         raise AssertionError
@@ -91,7 +91,7 @@ def test_a_paused_node_can_be_stopped_and_killed(echo: System, ask: Ask, session
             await environment.pause(node)
         await environment.stop("n1")
         await environment.kill("n2")
-        assert [await environment.running(node) for node in NODES] == [False, False, True]
+        assert [await environment.is_running(node) for node in NODES] == [False, False, True]
 
     session(environment, test)
 

@@ -60,7 +60,7 @@ ATTEMPTS = 5
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the pauses between attempts."""
-    monkeypatch.setattr(agent_link, "_FIRST_PAUSE_S", 0.0)
+    monkeypatch.setattr(agent_link, "_INITIAL_BACKOFF_S", 0.0)
 
 
 def played(test: Callable[[Machine, AgentLink], Awaitable[None]]) -> None:
@@ -79,12 +79,12 @@ def played(test: Callable[[Machine, AgentLink], Awaitable[None]]) -> None:
 
 async def refused(link: AgentLink) -> str:
     with pytest.raises(EnvironmentFailure) as raised:
-        await link.ask("observe", {})
+        await link.call("observe", {})
     return str(raised.value)
 
 
 def test_a_lost_machine_is_tried_once_after_each_respite(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent_link, "_RESPITE_S", 0.0)
+    monkeypatch.setattr(agent_link, "_COOLDOWN_S", 0.0)
 
     async def test(machine: Machine, link: AgentLink) -> None:
         machine.lose()
@@ -92,7 +92,7 @@ def test_a_lost_machine_is_tried_once_after_each_respite(monkeypatch: pytest.Mon
             await refused(link)
             assert machine.tries == tries
         machine.reachable = True
-        assert await link.ask("observe", {}) == "observe"
+        assert await link.call("observe", {}) == "observe"
         machine.lose()
         machine.tries = 0
         await refused(link)
@@ -102,7 +102,7 @@ def test_a_lost_machine_is_tried_once_after_each_respite(monkeypatch: pytest.Mon
 
 
 def test_a_machine_with_slow_attempts_is_given_up_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent_link, "_TRYING_S", 0.0)
+    monkeypatch.setattr(agent_link, "_RETRY_PERIOD_S", 0.0)
 
     async def test(machine: Machine, link: AgentLink) -> None:
         machine.lose()

@@ -20,8 +20,8 @@ from support.waiting import eventually
 DEADLINE_S = 30.0
 NOBODY = 65534
 
-REASON = namespace.unavailable()
-pytestmark = pytest.mark.skipif(REASON is not None or namespace.inside(), reason=str(REASON or "already inside one"))
+REASON = namespace.why_unavailable()
+pytestmark = pytest.mark.skipif(REASON is not None or namespace.is_inside(), reason=str(REASON or "already inside one"))
 
 _OUTER = (
     "import sys; from splitbrain.harness.environments import namespace; sys.exit(namespace.reexecute(sys.argv[1:]))"
@@ -62,14 +62,14 @@ def test_the_exit_code_is_that_of_the_command(script: str, code: int) -> None:
 
 
 def test_a_process_knows_whether_it_is_inside() -> None:
-    ask = "import sys; from splitbrain.harness.environments import namespace; sys.exit(42 if namespace.inside() else 1)"
+    ask = "from splitbrain.harness.environments import namespace; raise SystemExit(42 if namespace.is_inside() else 1)"
     assert namespace.reexecute([sys.executable, "-c", ask]) == 42
-    assert not namespace.inside()
+    assert not namespace.is_inside()
 
 
 def test_a_leaked_variable_is_not_mistaken_for_a_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SPLITBRAIN_NAMESPACE", "net:[1]")
-    assert not namespace.inside()
+    assert not namespace.is_inside()
 
 
 def test_the_network_is_private_with_loopback_up() -> None:
@@ -148,7 +148,7 @@ def as_nobody(copy: Path, code: str) -> subprocess.CompletedProcess[str]:
 def test_it_works_without_root(readable_copy: Path) -> None:
     code = (
         "import sys; from splitbrain.harness.environments import namespace\n"
-        "print(namespace.unavailable(), flush=True)\n"
+        "print(namespace.why_unavailable(), flush=True)\n"
         "sys.exit(namespace.reexecute(['sh', '-c', 'id -u; iptables -w -N OURS && iptables -w -S OURS; exit 5']))"
     )
     ran = as_nobody(readable_copy, code)
@@ -171,9 +171,10 @@ serve = """if True:
     print("ready", flush=True)
     print(*(own.accept()[1][0] for _ in range(2)))"""
 dial = f"import socket; socket.create_connection(('{last}', 7000), 5)"
-server = subprocess.Popen([*networks.enter(last), sys.executable, "-c", serve], stdout=subprocess.PIPE, text=True)
+command = [*networks.command_prefix(last), sys.executable, "-c", serve]
+server = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 server.stdout.readline()
-for where in (networks.enter(first), []):
+for where in (networks.command_prefix(first), []):
     subprocess.run([*where, sys.executable, "-c", dial], check=True)
 print(last, server.communicate()[0], end="")
 networks.close()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.temporary_directories import Scratch, remove_abandoned
+from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 
 PREFIX = "splitbrain-test-"
 
@@ -23,8 +23,8 @@ def removed() -> list[str]:
 
 _OWNER = f"""
 import sys
-from splitbrain.harness.environments.temporary_directories import Scratch
-scratch = Scratch({PREFIX!r})
+from splitbrain.harness.environments.temporary_directories import ScratchDirectory
+scratch = ScratchDirectory({PREFIX!r})
 (scratch.path / "file").touch()
 print(scratch.path, flush=True)
 sys.stdin.read()
@@ -63,7 +63,7 @@ def test_files_links_and_other_names_are_kept(tmp_path: Path) -> None:
 
 
 def test_an_owner_can_remove_its_directory() -> None:
-    scratch = Scratch(PREFIX)
+    scratch = ScratchDirectory(PREFIX)
     (scratch.path / "file").touch()
     scratch.remove()
     assert not scratch.path.exists()

@@ -93,13 +93,13 @@ class Ledger:
     def __init__(self, trail):
         self.trail, self.open, self.entered = trail, {}, 0
 
-    def enter(self, fault, resolved, description):
+    def record_fault(self, fault, resolved, description):
         self.trail.take("enter")
         self.entered += 1
         self.open[self.entered] = (fault, resolved, description)
         return self.entered
 
-    def strike(self, number):
+    def mark_undone(self, number):
         self.trail.take("strike")
         del self.open[number]
 

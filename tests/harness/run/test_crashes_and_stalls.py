@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.agent.measurements import Ending
+from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.nemesis.record import Begun, Ended
 from splitbrain.harness.run.judge import Findings, judge
 from splitbrain.harness.run.node_exits import Exit
@@ -52,10 +52,10 @@ def judged(steps, tuning=None, **findings):
     ],
 )
 def test_only_a_fatal_fault_at_that_node_and_time_explains_an_exit(node, faults, verdict):
-    assert judged(faults, exits=[Exit(node, Ending(7, 1), 10 * S, 11 * S)]).checks["exits"].verdict == verdict
+    assert judged(faults, exits=[Exit(node, ProcessExit(7, 1), 10 * S, 11 * S)]).checks["exits"].verdict == verdict
 
 
-@pytest.mark.parametrize("ending", [Ending(7, 0), Ending(7, 254), Ending(7, 129, "SIGHUP")])
+@pytest.mark.parametrize("ending", [ProcessExit(7, 0), ProcessExit(7, 254), ProcessExit(7, 129, "SIGHUP")])
 def test_a_node_that_others_have_ended_is_not_blamed(ending):
     results = judged([], exits=[Exit("n1", ending, 0, S)], unrecovered="n1 does not answer")
     assert results.verdict == results.checks["exits"].verdict == "unknown"

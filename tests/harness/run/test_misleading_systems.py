@@ -32,7 +32,7 @@ CASES = [
 @pytest.fixture
 def splitbrain(tmp_path):
     """Return a function that returns the JSON of a command on one node, behind a proxy that accepts no connection."""
-    if (reason := namespace.unavailable()) is not None:
+    if (reason := namespace.why_unavailable()) is not None:
         pytest.skip(reason)
     with socket.socket() as proxy:
         proxy.bind(("127.0.0.1", 0))

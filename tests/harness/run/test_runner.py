@@ -181,7 +181,7 @@ class Lost(SimEnvironment):
     """A machine is lost in the middle of a run, without any fault: it does not answer, and cannot be looked at."""
 
     @property
-    def operator(self):
+    def admin_connections(self):
         return self  # which finds out like a client
 
     async def connect(self, node, timeout_s):
@@ -223,8 +223,8 @@ class Deaf(Formless):
         await super().setup()
         await self.kill("n2")
 
-    async def last_words(self, node):
-        return None if await self.running(node) else "the port is taken"
+    async def last_log_line(self, node):
+        return None if await self.is_running(node) else "the port is taken"
 
 
 def test_a_cluster_that_never_forms_says_which_nodes_have_ended_and_their_last_words(run_test):
@@ -250,7 +250,7 @@ class Dying(SimEnvironment):
             raise ConnectFailed(f"{node}: no route")
         return await super().connect(node, timeout_s)
 
-    async def running(self, node):
+    async def is_running(self, node):
         raise EnvironmentFailure(f"{node}: its agent cannot be reached")
 
 

@@ -37,7 +37,7 @@ WEAK = [
 
 def start(system, env, directory, *options):
     """Return the completed process of a run of three nodes."""
-    reason = namespace.unavailable() if env == "local" else None
+    reason = namespace.why_unavailable() if env == "local" else None
     if env == "local" and not Path(DATABASES[system]).exists():
         reason = f"{DATABASES[system]} is not installed"
     if reason is not None:

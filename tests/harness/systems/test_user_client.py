@@ -442,7 +442,7 @@ class Client:
 @pytest.fixture
 def stubborn(tmp_path):
     """A system whose clients do not end, in a file."""
-    if (reason := namespace.unavailable()) is not None:
+    if (reason := namespace.why_unavailable()) is not None:
         pytest.skip(reason)
     (tmp_path / "stubborn.py").write_text(STUBBORN)
     return tmp_path / "stubborn.py"

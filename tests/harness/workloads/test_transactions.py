@@ -19,7 +19,7 @@ from support import ROOT
 
 SQLITE = ROOT / "examples/transactions/sqlite.py"
 SIM = "--env sim --nodes 3 --nemesis partition:leader-in-minority --interval 2 --time-limit 6 --rate 60"
-local = pytest.mark.skipif(namespace.unavailable() is not None, reason="no private network namespace here")
+local = pytest.mark.skipif(namespace.why_unavailable() is not None, reason="no private network namespace here")
 
 
 def splitbrain(line, *codes):

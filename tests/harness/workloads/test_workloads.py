@@ -174,7 +174,7 @@ def test_updates_compete_in_every_workload_however_fast_the_system_is(name, simu
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(LocalEnvironment.unavailable() is not None, reason="no private network namespace here")
+@pytest.mark.skipif(LocalEnvironment.why_unavailable() is not None, reason="no private network namespace here")
 @pytest.mark.parametrize("name", ["register", *ON_OBJECTS])
 def test_the_example_finds_its_bugs_as_the_guide_says(name, tmp_path):
     (command,) = re.findall(r"^splitbrain (run --system .*)$", GUIDE, re.MULTILINE)

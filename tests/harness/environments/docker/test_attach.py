@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.attach import LABEL, AttachEnvironment
-from splitbrain.harness.environments.docker.hosts import container_hosts
-from splitbrain.harness.environments.docker.owner import RUN
+from splitbrain.harness.environments.docker.hosts import parse_container_hosts
+from splitbrain.harness.environments.docker.owner import RUN_LABEL
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.leftovers import on_engine, things_labelled
@@ -33,16 +33,16 @@ DEADLINE_S = 60.0
 )
 def test_wrong_hosts_are_reported_in_one_line(option: str, wrong: str) -> None:
     with pytest.raises(UsageError, match=r"^--hosts: .*; use, for example, n1=container:etcd-1$") as raised:
-        container_hosts(option)
+        parse_container_hosts(option)
     assert wrong in str(raised.value)
-    assert container_hosts("n1=container:etcd-1, n2=container:etcd_2") == {"n1": "etcd-1", "n2": "etcd_2"}
+    assert parse_container_hosts("n1=container:etcd-1, n2=container:etcd_2") == {"n1": "etcd-1", "n2": "etcd_2"}
 
 
 @pytest.fixture
 def cluster(scratch_image: str) -> Iterator[Mapping[str, str]]:
     """Start a cluster as somebody else would, and return the container of each node."""
     run = f"splitbrain-test-{secrets.token_hex(4)}"
-    labels = {RUN: run}  # without an owner, so that no harness removes them
+    labels = {RUN_LABEL: run}  # without an owner, so that no harness removes them
 
     def start(client):
         subnet = containers.create_network(client, run, None, internal=True)
@@ -60,7 +60,7 @@ def cluster(scratch_image: str) -> Iterator[Mapping[str, str]]:
             ).start()
 
     def remove(client):
-        for _, find, remove_one in containers.KINDS:
+        for _, find, remove_one in containers.RESOURCE_KINDS:
             for name in find(client, run):
                 remove_one(client, name)
 
@@ -87,7 +87,7 @@ def test_a_running_cluster_is_broken_from_beside_and_restored(cluster: Mapping[s
         with pytest.raises(UsageError, match=f"in use by another run, whose agent is splitbrain-{environment._token}"):
             await second.setup()
         assert await second.teardown()
-        await AttachEnvironment.reclaim(second.remains(), pytest.fail)  # it undoes no fault of the first
+        await AttachEnvironment.reclaim(second.cleanup_record(), pytest.fail)  # it undoes no fault of the first
 
     async def main() -> None:
         try:
@@ -103,10 +103,10 @@ def test_a_running_cluster_is_broken_from_beside_and_restored(cluster: Mapping[s
             await environment.kill("n1")
             await second_run_is_refused()
         finally:
-            environment._detach()  # as if the harness were killed: nothing is undone
+            environment._disconnect_agents()  # as if the harness were killed: nothing is undone
 
     said: list[str] = []
-    remains = json.loads(json.dumps(environment.remains()))
+    remains = json.loads(json.dumps(environment.cleanup_record()))
     try:
         environment.run(main)
     finally:

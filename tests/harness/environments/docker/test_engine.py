@@ -36,7 +36,7 @@ def test_a_call_that_never_returns_does_not_block_its_caller() -> None:
     released = threading.Event()
 
     class Stuck(DockerEngine):
-        def _client(self, timeout_s: float) -> NoReturn:
+        def _new_client(self, timeout_s: float) -> NoReturn:
             released.wait(30)
             raise OSError("released")
 
@@ -49,7 +49,7 @@ def test_a_cancelled_caller_waits_for_its_call() -> None:
     begun, released, ended = threading.Event(), threading.Event(), threading.Event()
 
     class Slow(DockerEngine):
-        def _client(self, timeout_s: float) -> NoReturn:
+        def _new_client(self, timeout_s: float) -> NoReturn:
             begun.set()
             released.wait(30)
             ended.set()
@@ -70,7 +70,7 @@ def test_a_cancelled_caller_waits_for_its_call() -> None:
 
 
 def test_a_hanging_engine_is_reported_in_one_line(hanging: None) -> None:
-    reason = engine.unavailable()
+    reason = engine.why_unavailable()
     assert reason is not None
     assert reason.startswith("no Docker Engine answers at unix:")
     assert "\n" not in reason
@@ -78,7 +78,7 @@ def test_a_hanging_engine_is_reported_in_one_line(hanging: None) -> None:
 
 def test_a_missing_engine_is_reported_in_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/nothing.sock")
-    reason = engine.unavailable()
+    reason = engine.why_unavailable()
     assert reason is not None
     assert "(No such file or directory): start one, or set DOCKER_HOST" in reason
     assert "\n" not in reason

@@ -24,10 +24,10 @@ from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker import environment as docker_environment
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.owner import RUN, Owner
+from splitbrain.harness.environments.docker.owner import RUN_LABEL, Owner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.undo_log import FileLedger, LedgerRun
+from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from support.leftovers import engine_client, things_labelled
 from support.waiting import eventually
 
@@ -53,7 +53,7 @@ def engine() -> Iterator[DockerClient]:
 
 def things(engine: DockerClient, run: str | None = None) -> dict[str, Mapping[str, str]]:
     """Return the containers, networks and volumes with the label of a run: name -> labels."""
-    label = {"label": f"{RUN}={run}" if run else RUN}
+    label = {"label": f"{RUN_LABEL}={run}" if run else RUN_LABEL}
     found = [(thing["Names"][0], thing["Labels"]) for thing in engine.api.containers(all=True, filters=label)]
     found += [(thing["Name"], thing["Labels"]) for thing in engine.api.networks(filters=label)]
     found += [(thing["Name"], thing["Labels"]) for thing in engine.api.volumes(filters=label)["Volumes"] or []]
@@ -62,7 +62,7 @@ def things(engine: DockerClient, run: str | None = None) -> dict[str, Mapping[st
 
 def ours(engine: DockerClient) -> dict[str, Mapping[str, str]]:
     """Return the resources that this process owns."""
-    return {name: labels for name, labels in things(engine).items() if Owner.of(labels) == Owner.current()}
+    return {name: labels for name, labels in things(engine).items() if Owner.from_labels(labels) == Owner.current()}
 
 
 def test_options_are_checked_before_anything_is_created(echo: System) -> None:
@@ -89,8 +89,8 @@ def test_reclaiming_fails_if_another_engine_answers(
         return ""  # as where nothing is left
 
     monkeypatch.setattr(docker_environment, "remove_run", remove_run)
-    monkeypatch.setattr("splitbrain.harness.environments.docker.engine.unavailable", lambda: None)
-    monkeypatch.setattr("splitbrain.harness.environments.docker.engine.identity", lambda: "THIS")
+    monkeypatch.setattr("splitbrain.harness.environments.docker.engine.why_unavailable", lambda: None)
+    monkeypatch.setattr("splitbrain.harness.environments.docker.engine.engine_identity", lambda: "THIS")
     with pytest.raises(EnvironmentFailure, match=f"it ran on the engine OTHER, but another one answers: {advice}"):
         reclaimed({"run": "splitbrain-1", "engine": "OTHER", "host": host})
     for engine in ("THIS", None):  # None: an engine without identity, or an older ledger
@@ -99,7 +99,7 @@ def test_reclaiming_fails_if_another_engine_answers(
 
 @pytest.mark.docker
 def test_the_identity_of_an_engine_is_stable(echo: System) -> None:
-    remains = [json.loads(json.dumps(DockerEnvironment(NODES, print, echo).remains())) for _ in range(2)]
+    remains = [json.loads(json.dumps(DockerEnvironment(NODES, print, echo).cleanup_record())) for _ in range(2)]
     assert remains[0]["run"] != remains[1]["run"]
     assert remains[0]["engine"] == remains[1]["engine"]
     assert remains[0]["engine"]
@@ -154,7 +154,7 @@ def test_dead_nodes_are_reaped(echo: System, ask: Ask, session: Session, engine:
         for _ in range(3):
             await ask(environment, "n1", "hello")
             await environment.kill("n1")
-            assert not await environment.running("n1")
+            assert not await environment.is_running("n1")
             await environment.start("n1")
         (container,) = (name for name in ours(engine) if name.startswith("/"))
         states = engine.containers.get(container.removeprefix("/")).exec_run(
@@ -169,7 +169,7 @@ def test_dead_nodes_are_reaped(echo: System, ask: Ask, session: Session, engine:
 def test_ports_are_published_on_localhost_if_addresses_are_unreachable(
     echo: System, ask: Ask, session: Session, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(docker_environment, "_reachable", lambda address: False)
+    monkeypatch.setattr(docker_environment, "_is_reachable", lambda address: False)
     environment = DockerEnvironment(NODES, print, echo)
 
     async def test() -> None:
@@ -188,8 +188,8 @@ def test_ports_are_published_on_localhost_if_addresses_are_unreachable(
 def test_an_engine_whose_ports_are_out_of_reach_is_refused(
     echo: System, session: Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(docker_environment, "_reachable", lambda address: False)
-    monkeypatch.setattr(docker_environment, "_greeting", lambda address: b"")  # as at the near end of a tunnel
+    monkeypatch.setattr(docker_environment, "_is_reachable", lambda address: False)
+    monkeypatch.setattr(docker_environment, "_read_greeting", lambda address: b"")  # as at the near end of a tunnel
     with pytest.raises(UsageError, match="cannot be reached from here: set DOCKER_HOST"):
         session(DockerEnvironment(("n1",), print, echo), pytest.fail)
 
@@ -217,15 +217,15 @@ def test_libfaketime_shifts_the_wall_clock_of_any_program(echo: System, ask: Ask
 @pytest.mark.leftovers
 @pytest.mark.docker
 def test_only_resources_of_dead_harnesses_are_removed(echo: System, session: Session, engine: DockerClient) -> None:
-    dead = replace(Owner.current(), started="1").labels() | {RUN: DEAD}
-    living = Owner.current().labels() | {RUN: LIVING}
+    dead = replace(Owner.current(), started="1").labels() | {RUN_LABEL: DEAD}
+    living = Owner.current().labels() | {RUN_LABEL: LIVING}
     said: list[str] = []
 
     async def test() -> None:
         assert things(engine, DEAD) == {}
         assert list(things(engine, LIVING)) == [LIVING]
 
-    networks = [engine.networks.create(labels[RUN], internal=True, labels=labels) for labels in (dead, living)]
+    networks = [engine.networks.create(labels[RUN_LABEL], internal=True, labels=labels) for labels in (dead, living)]
     try:
         session(DockerEnvironment(("n1",), said.append, echo), test)
     finally:
@@ -270,10 +270,10 @@ _ELSEWHERE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--moun
 def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
     engine: DockerClient, request: pytest.FixtureRequest
 ) -> None:
-    if (reason := namespace.unavailable()) is not None:
+    if (reason := namespace.why_unavailable()) is not None:
         pytest.skip(reason)
-    labels = Owner.current().labels() | {RUN: LIVING}
-    network = engine.networks.create(labels[RUN], internal=True, labels=labels)
+    labels = Owner.current().labels() | {RUN_LABEL: LIVING}
+    network = engine.networks.create(labels[RUN_LABEL], internal=True, labels=labels)
     request.addfinalizer(network.remove)
     command = [*_ELSEWHERE, sys.executable, "-c", _RECLAIM]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
@@ -288,7 +288,7 @@ def test_an_interrupted_or_killed_harness_leaves_nothing_to_the_next_run(
     number: signal.Signals, echo: System, session: Session, engine: DockerClient
 ) -> None:
     def left_by(pid: int) -> list[str]:
-        return [name for name, labels in things(engine).items() if Owner.of(labels).pid == str(pid)]
+        return [name for name, labels in things(engine).items() if Owner.from_labels(labels).pid == str(pid)]
 
     async def test() -> None:
         assert left_by(harness.pid) == []
@@ -311,14 +311,14 @@ def test_heal_removes_volumes_and_networks_without_a_container(
     engine: DockerClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path))
-    dead = replace(Owner.current(), started="1").labels() | {RUN: DEAD}
-    living = Owner.current().labels() | {RUN: LIVING}
+    dead = replace(Owner.current(), started="1").labels() | {RUN_LABEL: DEAD}
+    living = Owner.current().labels() | {RUN_LABEL: LIVING}
     for labels in (dead, living):
-        engine.volumes.create(f"{labels[RUN]}-volume", labels=labels)
-    recorded = FileLedger(LedgerRun("docker", "/store/run", {"run": RECORDED}))
+        engine.volumes.create(f"{labels[RUN_LABEL]}-volume", labels=labels)
+    recorded = FileUndoLog(RunEntry("docker", "/store/run", {"run": RECORDED}))
     recorded.close(clean=False)
-    labels = replace(Owner.current(), started="1").labels() | {RUN: RECORDED}
-    engine.networks.create(labels[RUN], internal=True, labels=labels)
+    labels = replace(Owner.current(), started="1").labels() | {RUN_LABEL: RECORDED}
+    engine.networks.create(labels[RUN_LABEL], internal=True, labels=labels)
     try:
         assert call(["heal"]) == 0
         said = capsys.readouterr().out
@@ -348,8 +348,10 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
         remove(client, name)
 
     async def test() -> None:
-        kinds = [(kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in containers.KINDS]
-        monkeypatch.setattr(containers, "KINDS", kinds)
+        kinds = [
+            (kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in containers.RESOURCE_KINDS
+        ]
+        monkeypatch.setattr(containers, "RESOURCE_KINDS", kinds)
         assert not await environment.teardown()
         assert len([name for name in ours(engine) if name.startswith("/")]) == 1
         assert await environment.teardown()
@@ -374,7 +376,7 @@ def test_an_unconfirmed_request_keeps_the_ledger(echo: System, monkeypatch: pyte
         return ""
 
     monkeypatch.setattr(docker_environment, "remove_run", nothing)
-    monkeypatch.setattr(environment._engine, "_client", lambda timeout_s: StringIO())
+    monkeypatch.setattr(environment._engine, "_new_client", lambda timeout_s: StringIO())
 
     async def main() -> bool:
         with pytest.raises(EnvironmentFailure, match="no answer"):

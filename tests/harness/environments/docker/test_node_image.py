@@ -14,15 +14,15 @@ from pathlib import Path
 import pytest
 from docker.errors import APIError
 
-from splitbrain.harness.environments.docker.node_image import archive, digest, remove_superseded
-from splitbrain.harness.environments.node_packages import library, node_sources
+from splitbrain.harness.environments.docker.node_image import archive_context, context_digest, remove_superseded
+from splitbrain.harness.environments.node_packages import fetch_msgspec, node_sources
 from support import ROOT
 
 CONTEXT = {"Dockerfile": b"FROM base\n", "site/module.py": b"x = 1\n", "bin/node": b"#!/bin/sh\n"}
 
 
 def test_the_digest_does_not_depend_on_the_order_of_files() -> None:
-    assert digest(CONTEXT, "base") == digest(dict(reversed(CONTEXT.items())), "base")
+    assert context_digest(CONTEXT, "base") == context_digest(dict(reversed(CONTEXT.items())), "base")
 
 
 @pytest.mark.parametrize(
@@ -37,13 +37,13 @@ def test_the_digest_does_not_depend_on_the_order_of_files() -> None:
     ],
 )
 def test_the_digest_depends_on_every_path_and_byte(context: dict[str, bytes], salt: str) -> None:
-    others = [digest(CONTEXT, "base"), digest({"a": b"", "bc": b""}, "")]
-    assert digest(context, salt) not in others
-    assert digest({"a": b"bc"}, "") != digest({"ab": b"c"}, "")
+    others = [context_digest(CONTEXT, "base"), context_digest({"a": b"", "bc": b""}, "")]
+    assert context_digest(context, salt) not in others
+    assert context_digest({"a": b"bc"}, "") != context_digest({"ab": b"c"}, "")
 
 
 def test_the_archive_contains_every_file_and_scripts_are_executable() -> None:
-    with tarfile.open(fileobj=io.BytesIO(archive(CONTEXT))) as tar:
+    with tarfile.open(fileobj=io.BytesIO(archive_context(CONTEXT))) as tar:
         modes = {member.name: member.mode for member in tar}
         contents = {name: tar.extractfile(name).read() for name in modes}  # type: ignore[union-attr]
     assert contents == CONTEXT
@@ -58,7 +58,7 @@ def test_sources_are_those_of_the_installed_package() -> None:
 
 
 def test_the_installed_library_is_used_for_a_compatible_python() -> None:
-    files = asyncio.run(library(sysconfig.get_config_var("SOABI")))
+    files = asyncio.run(fetch_msgspec(sysconfig.get_config_var("SOABI")))
     assert "msgspec/__init__.py" in files
     assert any(path.endswith(".so") for path in files)
     assert not any(path.endswith(".pyc") for path in files)

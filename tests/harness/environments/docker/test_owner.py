@@ -12,7 +12,7 @@ from splitbrain.harness.environments.docker.owner import LABEL, Owner
 def test_an_owner_is_restored_from_its_labels() -> None:
     labels = Owner.current().labels()
     assert set(labels) == {f"{LABEL}.{name}" for name in ("host", "boot", "namespace", "pid", "started")}
-    assert Owner.of(labels | {"other": "label"}) == Owner.current()
+    assert Owner.from_labels(labels | {"other": "label"}) == Owner.current()
 
 
 def test_a_running_process_is_not_dead() -> None:
@@ -46,4 +46,4 @@ def test_a_process_on_another_host_is_not_taken_for_dead() -> None:
 
 
 def test_resources_without_labels_have_no_dead_owner() -> None:
-    assert not Owner.of({}).is_dead()
+    assert not Owner.from_labels({}).is_dead()

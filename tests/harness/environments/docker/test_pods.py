@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.agent.measurements import CpuQuota, QueueCounts
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, NodeObservation
-from splitbrain.harness.environments.docker.owner import RUN
+from splitbrain.harness.environments.docker.owner import RUN_LABEL
 from splitbrain.harness.environments.docker.pods import PodEnvironment
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
@@ -48,7 +48,7 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
         assert await environment.kill("n2")
         assert (await environment.observe("n2")).pid is None
         assert not await environment.kill("n2")
-        assert await environment.last_words("n2") == "listening"
+        assert await environment.last_log_line("n2") == "listening"
         await environment.start("n2")
         assert (await environment.observe("n2")).pid not in (None, first.pid)
         await hear(environment, {"n1": "n3", "n2": "", "n3": "n1"})
@@ -94,7 +94,7 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
             await environment.teardown()
 
     environment.run(main)
-    assert things_labelled({RUN: environment._run}) == []
+    assert things_labelled({RUN_LABEL: environment._run_name}) == []
     assert {Capability.SLOW, Capability.CLOCK, Capability.DISK}.isdisjoint(environment.capabilities)
 
 
@@ -114,4 +114,4 @@ def test_a_missing_image_is_reported_in_one_line() -> None:
             await environment.teardown()
 
     environment.run(main)
-    assert things_labelled({RUN: environment._run}) == []
+    assert things_labelled({RUN_LABEL: environment._run_name}) == []

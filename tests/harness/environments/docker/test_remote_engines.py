@@ -89,7 +89,7 @@ def test_podman_pulls_without_asking_a_registry_first(asked):
 
 
 def test_a_subnet_that_podman_finds_taken_is_passed_over(asked):
-    create = partial(containers.create_network, run="splitbrain-1", wanted=None, internal=True)
+    create = partial(containers.create_network, run="splitbrain-1", requested=None, internal=True)
     asyncio.run(engine.DockerEngine().call("create a network", create))
     assert asked.count("/networks/create") == 2
 

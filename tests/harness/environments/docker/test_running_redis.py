@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.node_image import node_image
+from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from support import ROOT
 from support.leftovers import on_engine
 from support.real_runs import assert_correct_under_faults
@@ -40,7 +40,7 @@ class Cluster:
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     # The official image has the same program, but no registry may answer.
-    image = asyncio.run(node_image(DockerEngine(), print, None, ["redis-server"]))
+    image = asyncio.run(ensure_node_image(DockerEngine(), print, None, ["redis-server"]))
     name = f"splitbrain-test-{secrets.token_hex(4)}"
     variables = {**os.environ, "NAME": name, "IMAGE": image, "SUBNET": f"10.99.{secrets.randbelow(256)}"}
 

@@ -8,7 +8,7 @@ from itertools import islice
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.environments.docker.containers import free_subnets, routed_networks
+from splitbrain.harness.environments.docker.containers import free_subnets, parse_routed_networks
 
 ROUTES = """\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
@@ -19,7 +19,7 @@ eth0\t000200C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 
 
 def test_routed_networks_exclude_the_default_route() -> None:
-    assert routed_networks(ROUTES) == [IPv4Network("172.17.0.0/16"), IPv4Network("192.0.2.0/24")]
+    assert parse_routed_networks(ROUTES) == [IPv4Network("172.17.0.0/16"), IPv4Network("192.0.2.0/24")]
 
 
 def test_the_first_free_subnet_is_deterministic() -> None:

@@ -61,7 +61,7 @@ def test_a_kill_of_all_loses_nothing_that_was_acknowledged(simulated, seed):
         written = {key: await client.write(key, key * 10) for key in range(20)}
         for node in NODES:
             await environment.kill(node)
-            assert not await environment.running(node)
+            assert not await environment.is_running(node)
         for node in NODES:
             await environment.start(node)
         assert await cluster.wait_healthy(20) is None
@@ -75,7 +75,7 @@ def test_who_stands_still_does_not_answer_and_answers_when_it_goes_on(simulated)
     async def test(environment, cluster):
         connection = await environment.connect("n1", 1.0)
         await environment.pause("n1")
-        assert await environment.running("n1")
+        assert await environment.is_running("n1")
         answers = []
 
         async def ask():
@@ -191,7 +191,7 @@ def test_what_is_not_so_is_left_alone(simulated):
         await environment.kill("n2")
         await environment.pause("n2")
         await environment.stop("n2")
-        assert [await environment.running(node) for node in NODES] == [True, False, True]
+        assert [await environment.is_running(node) for node in NODES] == [True, False, True]
         await environment.start("n2")
         assert await cluster.wait_healthy(10) is None
         await environment.teardown()
@@ -227,7 +227,7 @@ def test_a_bug_of_a_node_is_its_death_and_not_that_of_the_harness(simulated, mon
             patch.setattr("splitbrain.raft_impl.register.Register.apply", apply)
             with pytest.raises(Indefinite):
                 await client.write(1, 5)
-        words = {await environment.last_words(node) for node in NODES if not await environment.running(node)}
+        words = {await environment.last_log_line(node) for node in NODES if not await environment.is_running(node)}
         assert words == {"RecursionError('too deep')"}
         await environment.on_all(NODES, environment.start)
         assert await cluster.wait_healthy(10) is None

@@ -73,7 +73,9 @@ class Simulation:
         return (status.clock_ns - self.environment.now_ns()) / 1e9
 
     def disk(self, node):
-        return {name: value for name, value in msgspec.structs.asdict(self.servers[node].disk.seen).items() if value}
+        return {
+            name: value for name, value in msgspec.structs.asdict(self.servers[node].disk.evidence).items() if value
+        }
 
 
 @pytest.fixture
@@ -94,12 +96,12 @@ def test_a_disk_that_fails_ends_the_server_which_goes_on_when_the_disk_is_sound_
         client = await simulation.client()
         await environment.set_disk(node, setting)
         await client.write(1, "during")
-        await simulation.eventually(lambda: not servers[node].running)
+        await simulation.eventually(lambda: not servers[node].is_running)
         assert words in servers[node].error
         assert simulation.disk(node) == {counter: 1}
         await client.write(2, "a majority goes on")
         await environment.start(node)
-        await simulation.eventually(lambda: not servers[node].running)
+        await simulation.eventually(lambda: not servers[node].is_running)
         assert simulation.disk(node)[counter] == 2, "a sick disk ends the next life too"
         await environment.set_disk(node, DiskSetting())
         await environment.start(node)
@@ -334,7 +336,7 @@ async def everything(simulation):
         await environment.cut_clients(frozenset([NODES[(round_number + 1) % 3]]))
         await environment.cut({node: frozenset([NODES[(round_number + 2) % 3]])})
         await environment.start(node)
-        await environment.heard([(NODES[(round_number + 2) % 3], node)])
+        await environment.probe_links([(NODES[(round_number + 2) % 3], node)])
     return {node: (asdict(environment.network.counts[node]), simulation.disk(node)) for node in NODES}
 
 

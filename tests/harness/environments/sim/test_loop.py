@@ -192,7 +192,7 @@ def test_a_timeout_ends_each_wait_at_its_own_time_and_only_if_it_lasts(loop):
         ends = []
         for limit_s, answer_s in waits:
             began_ns, future = loop.now_ns, SimFuture()
-            timeout.limit(future, limit_s)
+            timeout.arm(future, limit_s)
             if answer_s is not None:
                 loop.after(int(answer_s * 1e9), future.offer, "answer")
             ends.append((await future, (loop.now_ns - began_ns) / 1e9))

@@ -38,8 +38,8 @@ class Wire:
                 changes.get(number, lambda network: None)(self.network)
                 for source, destination in LINKS:
                     frame = f"{source} {number}".encode().ljust(FRAME_BYTES)
-                    self.network.sender(source, destination, self._arrive)(frame)
-                self.network.ask("n1", self._arrive, number)
+                    self.network.make_sender(source, destination, self._arrive)(frame)
+                self.network.send_to_node("n1", self._arrive, number)
                 await self.loop.sleep(0.001)
             await self.loop.sleep(5)
 
@@ -163,7 +163,7 @@ def test_a_rate_spaces_packets_and_a_full_queue_drops_them():
 
 def test_packets_on_their_way_feel_a_fault():
     wire = Wire()
-    wire.network.sender("n2", "n1", wire._arrive)("early")
+    wire.network.make_sender("n2", "n1", wire._arrive)("early")
     wire.network.shape("n1", ["n2"], Traffic(loss=1))
 
     async def main():

@@ -24,7 +24,7 @@ class Servers:
         configs = [NodeConfig(node, NODES, **settings) for node in NODES]
         servers = {one.node: SimServer(one, self.loop, network, 1, self.trace.append) for one in configs}
         for server in servers.values():
-            server.introduce(servers.values())
+            server.connect_peers(servers.values())
             server.start()
         self.wait(3)
         self.leader = servers.pop(self.records("become_leader")[-1].node)
@@ -45,7 +45,7 @@ class Servers:
         self.leader.request("c", encode(Request(1, op, **fields)), lambda frame: replies.append(decode_answer(frame)))
         return replies
 
-    def ask(self, op, **fields):
+    def call(self, op, **fields):
         replies = self.send(op, **fields)
         self.wait(0.1)
         return replies[0]
@@ -88,12 +88,12 @@ def test_a_clock_that_is_set_back_ends_the_lease(offset_ms, is_served):
 
 def test_an_update_of_a_client_can_arrive_again_seconds_later():
     servers = Servers()
-    session = servers.ask("open_session").session
-    assert servers.ask("write", key="x", value=1, session=session, sequence=1).version == 1
+    session = servers.call("open_session").session
+    assert servers.call("write", key="x", value=1, session=session, sequence=1).version == 1
     servers.wait(5)
     servers.trace.clear()
     assert servers.leader.replay(1_000_000)
     servers.wait(0.5)
     repeated = {outcome[:2] for record in servers.records("reply") for outcome in record.session_outcomes}
     assert repeated == {(session, 1)}
-    assert servers.ask("read", key="x").version == 1
+    assert servers.call("read", key="x").version == 1

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.ssh import connection as ssh_connection
 from splitbrain.harness.environments.ssh.authentication import SshAccess
-from splitbrain.harness.environments.ssh.connection import PAUSES_S, SshConnection
+from splitbrain.harness.environments.ssh.connection import RETRY_DELAYS_S, SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from support.sshd import DEADLINE_S, Machine, connected, generate_key
@@ -141,7 +141,7 @@ def test_a_refused_connection_is_retried_five_times_with_growing_pauses() -> Non
     with closing(socket.create_server(("127.0.0.1", 0))) as unused:
         port = unused.getsockname()[1]
     pauses, said = paused(port)
-    assert pauses == list(PAUSES_S) == sorted(pauses)
+    assert pauses == list(RETRY_DELAYS_S) == sorted(pauses)
     assert len(pauses) == 5
     assert said == f"n1: no connection to admin@127.0.0.1:{port} after 6 attempts: Connection refused"
 
@@ -163,7 +163,7 @@ def hanging_up() -> Iterator[int]:
 
 def test_a_connection_closed_by_the_server_is_retried(hanging_up: int) -> None:
     pauses, said = paused(hanging_up)
-    assert pauses == list(PAUSES_S)
+    assert pauses == list(RETRY_DELAYS_S)
     assert "after 6 attempts" in said
 
 
@@ -180,7 +180,7 @@ def test_a_lost_machine_gets_a_single_attempt_until_it_is_back(machine: Machine)
         for said in ("after 6 attempts", "after 1 attempt", "after 1 attempt"):
             with pytest.raises(EnvironmentFailure, match=said):
                 await connection.connect()
-        assert pauses == list(PAUSES_S)
+        assert pauses == list(RETRY_DELAYS_S)
         connection.endpoint = right
         await connection.connect()
         await connection.close()
@@ -193,7 +193,7 @@ def test_a_lost_machine_gets_a_single_attempt_until_it_is_back(machine: Machine)
 
 def test_a_silent_machine_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ssh_connection, "_LOGIN_TIMEOUT_S", 0.05)
-    monkeypatch.setattr(ssh_connection, "_TRYING_S", 0.0)
+    monkeypatch.setattr(ssh_connection, "_RETRY_PERIOD_S", 0.0)
     with closing(socket.create_server(("127.0.0.1", 0))) as silent:
         pauses, said = paused(silent.getsockname()[1])
     assert pauses == []
@@ -416,7 +416,7 @@ def test_a_lost_connection_fails_every_operation_until_reconnected(machine: Mach
             channel.send(b"?")
         with pytest.raises(EnvironmentFailure, match=r"^n1: .*sleep 60: the connection was lost$"):
             await running
-        await async_eventually("the loss is noticed", lambda: not connection.connected, DEADLINE_S)
+        await async_eventually("the loss is noticed", lambda: not connection.is_connected, DEADLINE_S)
         with pytest.raises(EnvironmentFailure, match=r"^n1: .*echo.*: the connection is lost$"):
             await connection.run("echo", "hello")
         await connection.connect()

@@ -20,12 +20,12 @@ from splitbrain.harness.environments.ssh import environment as ssh
 from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
-from splitbrain.harness.environments.ssh.hosts import ssh_hosts
+from splitbrain.harness.environments.ssh.hosts import parse_ssh_hosts
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.heal import heal
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.undo_log import FileLedger, LedgerRun
+from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from support.sshd import DEADLINE_S, Machine
 from support.waiting import eventually
 
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.usefixtures("own_home")
 
 
 def environment(access: SshAccess) -> SshEnvironment:
-    return SshEnvironment(ssh_hosts("n1=admin@127.0.0.1:1"), print, Raft(), access)
+    return SshEnvironment(parse_ssh_hosts("n1=admin@127.0.0.1:1"), print, Raft(), access)
 
 
 @pytest.fixture
@@ -49,24 +49,24 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_paths_in_a_ledger_are_absolute(key: Path, tmp_path: Path) -> None:
-    access = environment(SshAccess(identity=key, known_hosts=key)).remains()["access"]
+    access = environment(SshAccess(identity=key, known_hosts=key)).cleanup_record()["access"]
     assert access == {"identity": f"{tmp_path}/key", "known_hosts": f"{tmp_path}/key", "accept_unknown_hosts": False}
 
 
 def test_remains_are_json(key: Path) -> None:
-    remains = environment(SshAccess(key)).remains()
+    remains = environment(SshAccess(key)).cleanup_record()
     assert json.loads(json.dumps(remains)) == remains
 
 
 def test_reclaiming_without_the_key_is_an_environment_failure(key: Path) -> None:
-    remains = environment(SshAccess(key)).remains()
+    remains = environment(SshAccess(key)).cleanup_record()
     key.unlink()
     with pytest.raises(EnvironmentFailure, match=r"--identity .*/key: no such file"):
         asyncio.run(SshEnvironment.reclaim(remains, print))
 
 
 def test_reclaiming_with_a_broken_configuration_is_an_environment_failure(key: Path, own_home: Path) -> None:
-    remains = environment(SshAccess(key)).remains()
+    remains = environment(SshAccess(key)).cleanup_record()
     (own_home / ".ssh" / "config").write_text("Host *\n  Port many\n  nonsense")
     with pytest.raises(EnvironmentFailure, match="config cannot be read"):
         asyncio.run(SshEnvironment.reclaim(remains, print))
@@ -76,11 +76,13 @@ def test_removals_are_reported_even_if_another_machine_is_unreachable(
     key: Path, own_home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SPLITBRAIN_STATE", str(own_home / "state"))
-    hosts = ssh_hosts("n1=admin@192.0.2.1,n2=admin@192.0.2.2")
-    remains = SshEnvironment(hosts, print, Raft(), SshAccess(key)).remains()
-    FileLedger(LedgerRun("ssh", "store/somewhere", remains)).close(clean=False)
+    hosts = parse_ssh_hosts("n1=admin@192.0.2.1,n2=admin@192.0.2.2")
+    remains = SshEnvironment(hosts, print, Raft(), SshAccess(key)).cleanup_record()
+    FileUndoLog(RunEntry("ssh", "store/somewhere", remains)).close(clean=False)
 
-    async def reclaim_machine(machine: ssh._Machine, access: ssh._Access, say: Callable[[str], None]) -> None:
+    async def reclaim_machine(
+        machine: ssh._MachineRecord, access: ssh._AccessRecord, say: Callable[[str], None]
+    ) -> None:
         if machine.host.node == "n1":
             raise EnvironmentFailure("n1: no connection")
         say("n2: removed chain SB")
@@ -113,7 +115,7 @@ def test_duplicate_machines_are_rejected_before_connecting(
 
     monkeypatch.setattr(SshConnection, "connect", connect)
     with pytest.raises(UsageError, match=f"^--hosts: {re.escape(named)}"):
-        session(SshEnvironment(ssh_hosts(hosts), print, Raft()), test)
+        session(SshEnvironment(parse_ssh_hosts(hosts), print, Raft()), test)
 
 
 _FORWARDER = """
@@ -158,14 +160,16 @@ def test_a_partition_from_the_gateway_does_not_cut_off_the_harness(
 ) -> None:
     first, gateway = machines["n1"], machines["n2"]
     port = 2201
-    hosts = ssh_hosts(f"n1={first.root}@{gateway.address}:{port}/{first.address},n2={gateway.root}@{gateway.address}")
+    hosts = parse_ssh_hosts(
+        f"n1={first.root}@{gateway.address}:{port}/{first.address},n2={gateway.root}@{gateway.address}"
+    )
     access = SshAccess(first.keys.identity, gateway.keys.known_hosts, accept_unknown_hosts=True)
     environment = SshEnvironment(hosts, print, echo, access)
 
     async def test() -> None:
         await environment.cut({"n1": frozenset({"n2"})})
         await answers(environment, "n2", f"reach {first.address}", "no")
-        assert await environment.running("n1")
+        assert await environment.is_running("n1")
         await environment.heal()
         await answers(environment, "n2", f"reach {first.address}", "yes")
 

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.environments.ssh.authentication import SshAccess, endpoint, node_address
-from splitbrain.harness.environments.ssh.hosts import SshHost, ssh_hosts
+from splitbrain.harness.environments.ssh.authentication import SshAccess, resolve_endpoint, resolve_node_address
+from splitbrain.harness.environments.ssh.hosts import SshHost, parse_ssh_hosts
 from splitbrain.harness.errors import UsageError
 
 words = st.text("abcdefghijklmnopqrstuvwxyz0123456789", min_size=1, max_size=8)
@@ -40,7 +40,7 @@ def distinct(named: tuple[SshHost, ...]) -> bool:
 
 @given(hosts().filter(distinct))
 def test_hosts_are_parsed_as_they_were_written(named: tuple[SshHost, ...]) -> None:
-    assert ssh_hosts(",".join(map(written, named))) == named
+    assert parse_ssh_hosts(",".join(map(written, named))) == named
 
 
 @given(hosts().filter(distinct), st.lists(st.sampled_from(["", "   ", "# n9=nobody@nowhere", "\t# x"]), max_size=5))
@@ -49,13 +49,13 @@ def test_a_file_is_parsed_like_a_list(
 ) -> None:
     file = tmp_path_factory.mktemp("hosts") / "hosts"
     file.write_text("\n".join([*noise, *(f"  {written(host)}  # {host.node}" for host in named), *noise]))
-    assert ssh_hosts(str(file)) == named
+    assert parse_ssh_hosts(str(file)) == named
 
 
 @given(st.text(max_size=30))
 def test_invalid_hosts_are_a_usage_error_of_one_line(text: str) -> None:
     try:
-        read = ssh_hosts(f"n1={text}")
+        read = parse_ssh_hosts(f"n1={text}")
     except UsageError as error:
         said = str(error)
     else:
@@ -66,7 +66,7 @@ def test_invalid_hosts_are_a_usage_error_of_one_line(text: str) -> None:
 
 
 def test_an_ipv6_address_is_in_brackets() -> None:
-    assert ssh_hosts("n1=[fe80::1]:2222/10.0.0.1") == (SshHost("n1", "fe80::1", None, 2222, "10.0.0.1"),)
+    assert parse_ssh_hosts("n1=[fe80::1]:2222/10.0.0.1") == (SshHost("n1", "fe80::1", None, 2222, "10.0.0.1"),)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_an_ipv6_address_is_in_brackets() -> None:
 )
 def test_all_mistakes_are_reported_at_once(option: str, mistakes: list[str]) -> None:
     with pytest.raises(UsageError) as raised:
-        ssh_hosts(option)
+        parse_ssh_hosts(option)
     assert [mistake for mistake in mistakes if mistake not in str(raised.value)] == []
     assert "for example" in str(raised.value)
 
@@ -93,23 +93,23 @@ def test_all_mistakes_are_reported_at_once(option: str, mistakes: list[str]) -> 
 def test_mistakes_in_a_file_are_reported_with_their_lines(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text("# machines\nn1=a\nn2=\n")
     with pytest.raises(UsageError, match=r"^--hosts: line 3: n2: '' is not USER@HOST:PORT; use, for example, "):
-        ssh_hosts(str(tmp_path / "hosts"))
+        parse_ssh_hosts(str(tmp_path / "hosts"))
 
 
 def test_a_missing_or_empty_file_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(
         UsageError, match=r"^--hosts nowhere: No such file or directory; use a file, or a list such as "
     ):
-        ssh_hosts("nowhere")
+        parse_ssh_hosts("nowhere")
     (tmp_path / "hosts").write_text("# nobody\n")
     with pytest.raises(UsageError, match="no hosts given"):
-        ssh_hosts(str(tmp_path / "hosts"))
+        parse_ssh_hosts(str(tmp_path / "hosts"))
 
 
 @pytest.mark.parametrize("option", ["", "  "])
 def test_an_empty_option_is_not_taken_for_a_file(option: str) -> None:
     with pytest.raises(UsageError, match=r"^--hosts: no hosts given; use, for example, n1=admin@10\.0\.0\.1:22$"):
-        ssh_hosts(option)
+        parse_ssh_hosts(option)
 
 
 # -- ~/.ssh/config
@@ -120,7 +120,7 @@ def test_the_ssh_configuration_fills_in_what_is_missing(own_home: Path) -> None:
         "Host first\n  HostName 192.0.2.7\n  Port 2200\n  User alice\n  IdentityFile ~/.ssh/id\n"
     )
     (own_home / ".ssh" / "id").touch()
-    found = endpoint(SshHost("n1", "first"), SshAccess())
+    found = resolve_endpoint(SshHost("n1", "first"), SshAccess())
     assert (str(found), found.identities) == ("alice@192.0.2.7:2200", (str(own_home / ".ssh" / "id"),))
 
 
@@ -128,21 +128,21 @@ def test_the_ssh_configuration_may_include_other_files(own_home: Path, monkeypat
     (own_home / ".ssh" / "config").write_text(f"Include {own_home}/*.conf\nHost *\n  User bob\n")
     (own_home / "lab.conf").write_text("Host first\n  HostName 192.0.2.7\n  Port 2200\n")
     (own_home / "lab.conf").chmod(0o600)
-    assert str(endpoint(SshHost("n1", "first"), SshAccess())) == "bob@192.0.2.7:2200"
+    assert str(resolve_endpoint(SshHost("n1", "first"), SshAccess())) == "bob@192.0.2.7:2200"
     monkeypatch.setenv("PATH", str(own_home))
     with pytest.raises(UsageError, match=r"has an Include.*install the package openssh-client"):
-        endpoint(SshHost("n1", "first"), SshAccess())
+        resolve_endpoint(SshHost("n1", "first"), SshAccess())
 
 
 def test_options_take_precedence_over_the_ssh_configuration(own_home: Path, tmp_path: Path) -> None:
     (own_home / ".ssh" / "config").write_text("Host first\n  Port 2200\n  User alice\n  IdentityFile ~/.ssh/id\n")
     (tmp_path / "mine").touch()
-    found = endpoint(SshHost("n1", "first", "bob", 22), SshAccess(identity=tmp_path / "mine"))
+    found = resolve_endpoint(SshHost("n1", "first", "bob", 22), SshAccess(identity=tmp_path / "mine"))
     assert (str(found), found.identities) == ("bob@first:22", (str(tmp_path / "mine"),))
 
 
 def test_without_a_configuration_the_user_is_the_current_one(own_home: Path) -> None:
-    assert str(endpoint(SshHost("n1", "first"), SshAccess())) == f"{getpass.getuser()}@first:22"
+    assert str(resolve_endpoint(SshHost("n1", "first"), SshAccess())) == f"{getpass.getuser()}@first:22"
 
 
 def test_a_nodes_address_is_the_given_one_or_that_of_its_host(own_home: Path) -> None:
@@ -151,10 +151,10 @@ def test_a_nodes_address_is_the_given_one_or_that_of_its_host(own_home: Path) ->
         SshHost("n2", "127.0.0.2"),
         SshHost("n3", "::1"),
     )
-    assert node_address(named, endpoint(named, SshAccess())) == "10.0.0.1"
-    assert node_address(unnamed, endpoint(unnamed, SshAccess())) == "127.0.0.2"
+    assert resolve_node_address(named, resolve_endpoint(named, SshAccess())) == "10.0.0.1"
+    assert resolve_node_address(unnamed, resolve_endpoint(unnamed, SshAccess())) == "127.0.0.2"
     with pytest.raises(UsageError, match=r"^n3: no IPv4 address for ::1: .* after a slash$"):
-        node_address(v6, endpoint(v6, SshAccess()))
+        resolve_node_address(v6, resolve_endpoint(v6, SshAccess()))
 
 
 def test_missing_key_files_are_reported_before_connecting(tmp_path: Path) -> None:

@@ -18,10 +18,10 @@ from splitbrain.harness.environments.ssh.installation import (
     clean,
     install,
     interpreter,
+    mark_command,
     node_directory,
-    program,
+    package_files,
     run_directory,
-    with_variables,
 )
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from support.sshd import DEADLINE_S, Machine
@@ -75,7 +75,7 @@ async def alive(connection: SshConnection, pid: int) -> bool:
 
 
 def test_a_machine_gets_our_sources_and_the_library() -> None:
-    files = asyncio.run(program(sysconfig.get_config_var("SOABI")))
+    files = asyncio.run(package_files(sysconfig.get_config_var("SOABI")))
     nested = "splitbrain/raft_impl/storage/wal.py"
     assert {"splitbrain/raft_impl/__main__.py", nested, "msgspec/__init__.py"} <= set(files)
 
@@ -84,7 +84,7 @@ def test_an_installed_machine_can_run_a_node_and_its_files_are_private(machine: 
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         await install(connection, directory)
         assert await connection.run("stat", "-c", "%a", directory) == "700"
-        asked = with_variables(directory, interpreter(directory), "-m", "splitbrain.raft_impl", "--help")
+        asked = mark_command(directory, interpreter(directory), "-m", "splitbrain.raft_impl", "--help")
         assert "--election-ms" in await connection.run(*asked, as_root=True)
         with pytest.raises(EnvironmentFailure, match="File exists"):
             await install(connection, directory)
@@ -121,7 +121,7 @@ def test_an_old_python_is_reported(machine: Machine, python: str, script: str, s
 
 
 def test_a_missing_python_is_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ssh_machine, "_QUESTION", f"PATH=/nowhere\n{ssh_machine._QUESTION}")
+    monkeypatch.setattr(ssh_machine, "_QUERY_PYTHON_SCRIPT", f"PATH=/nowhere\n{ssh_machine._QUERY_PYTHON_SCRIPT}")
 
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         with pytest.raises(UsageError, match=r"^n2: needs python3 .*, but has none: install the package python3$"):
@@ -131,7 +131,11 @@ def test_a_missing_python_is_reported(machine: Machine, monkeypatch: pytest.Monk
 
 
 def test_a_missing_venv_module_is_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ssh_machine, "_VENV", ssh_machine._VENV.replace("import venv", "import venv_that_is_missing"))
+    monkeypatch.setattr(
+        ssh_machine,
+        "_CREATE_VENV_SCRIPT",
+        ssh_machine._CREATE_VENV_SCRIPT.replace("import venv", "import venv_that_is_missing"),
+    )
 
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         with pytest.raises(UsageError, match=r"^n2: /\S+ has no module venv: install the package python3-venv there$"):
@@ -221,10 +225,10 @@ def test_only_our_processes_are_killed(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         nodes = node_directory(directory, "n2")
         await connection.run("mkdir", "-p", nodes)
-        ours = await begun(connection, *with_variables(directory, "sh", "-c", "sleep 600 & wait"))
+        ours = await begun(connection, *mark_command(directory, "sh", "-c", "sleep 600 & wait"))
         wiped = await begun(connection, "env", "-i", "sleep", "600")
         foreign = await begun(connection, "sh", "-c", "sleep 600 & wait", directory)
-        another = await begun(connection, *with_variables(directory[:-1] + "~", "sleep", "600"))
+        another = await begun(connection, *mark_command(directory[:-1] + "~", "sleep", "600"))
         started = await shell(connection, f"sed 's/.*) //' /proc/{wiped}/stat | cut -d ' ' -f 20")
         # One is of our process, one has a pid that was reused, and one is incomplete.
         await shell(connection, f"echo {wiped} {started} >{nodes}/node.pid")
@@ -245,7 +249,7 @@ def test_only_our_processes_are_killed(machine: Machine) -> None:
 
 def test_stopped_processes_and_their_children_are_killed(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
-        pid = await begun(connection, *with_variables(directory, "sh", "-c", "trap '' TERM HUP; sleep 600 & wait"))
+        pid = await begun(connection, *mark_command(directory, "sh", "-c", "trap '' TERM HUP; sleep 600 & wait"))
         await shell(connection, f"kill -STOP -{pid}")
         removed = await clean(connection, directory, prefix)
         assert len(removed) == 2
@@ -284,7 +288,7 @@ def test_links_are_not_followed_when_removing(machine: Machine) -> None:
     [("/", "SB-0a1b2c3d-"), ("/var/tmp/other", "SB-0a1b2c3d-"), ("", "SB-0a1b2c3d-"), ("/a/splitbrain-0a1b2c3d", "")],
 )
 def test_foreign_directories_and_prefixes_are_refused(directory: str, prefix: str) -> None:
-    script = ["sh", str(ssh_machine._CLEAN), directory, prefix]
+    script = ["sh", str(ssh_machine._CLEAN_SCRIPT), directory, prefix]
     done = subprocess.run(script, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert (done.returncode, done.stdout) == (64, "")
 
@@ -296,7 +300,7 @@ def test_installing_and_cleaning_work_with_sudo(machine: Machine) -> None:
     async def test(connection: SshConnection, directory: str, prefix: str) -> None:
         await install(connection, directory)
         await shell(connection, f"mkdir -p {directory}/nodes/n2/data && chmod 700 {directory}/nodes")
-        command = with_variables(directory, "setsid", "sleep", "600")
+        command = mark_command(directory, "setsid", "sleep", "600")
         channel = await connection.open_channel(*command, as_root=True)
         mark = f"grep -qsF SPLITBRAIN_DIRECTORY={directory} /proc/[0-9]*/environ && echo yes || :"
         await async_eventually("it is there", lambda: marked(connection, mark), DEADLINE_S)

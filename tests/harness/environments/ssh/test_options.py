@@ -50,7 +50,7 @@ def test_hosts_for_docker_are_refused(
     nowhere: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "splitbrain.harness.environments.docker.environment.DockerEnvironment.unavailable",
+        "splitbrain.harness.environments.docker.environment.DockerEnvironment.why_unavailable",
         classmethod(lambda cls: None),
     )
     assert call(["run", "--env", "docker", "--hosts", TWO]) == 254

@@ -56,12 +56,12 @@ class OneClockSim(SimEnvironment):
 class StrayRule(LocalEnvironment):
     """Rules name an address that nobody has."""
 
-    async def _filter(self, kind, wanted):
+    async def _set_filters(self, kind, wanted):
         astray = {
             node: type(what)(what.verb, {**what.arguments, "sources": ["192.0.2.9"]}, what.timed)
             for node, what in wanted.items()
         }
-        await super()._filter(kind, astray)
+        await super()._set_filters(kind, astray)
 
 
 class TooLate(LocalEnvironment):
@@ -79,7 +79,7 @@ class UnreadClock(LocalEnvironment):
     """Nobody reads the file that a clock is set by."""
 
     async def set_clock(self, node, setting):
-        await self._write(node, "nobody-reads-this.json", str(asdict(setting)))
+        await self._write_node_file(node, "nobody-reads-this.json", str(asdict(setting)))
 
 
 FAULT_OF = {

@@ -10,7 +10,7 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.raft.invariants import check_invariants
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.members import node_of, successor
+from splitbrain.harness.environments.members import member_node, next_member_name
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
@@ -18,7 +18,7 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped, is_proved
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.undo_log import NoLedger
+from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import names, requested
 
 MEMBERSHIP = FAULTS["membership"]
@@ -32,7 +32,7 @@ def simulated(tmp_path):
         nodes = names(count)
         environment = SimEnvironment(nodes, lambda notice: None, Raft(), 1, tmp_path)
         cluster = Cluster(environment, Raft())
-        controller = FaultController(environment, cluster, NoLedger(), Random(1))
+        controller = FaultController(environment, cluster, NullUndoLog(), Random(1))
 
         async def main():
             await environment.setup()
@@ -55,8 +55,8 @@ async def members(cluster):
 
 
 def test_a_member_is_named_after_its_node():
-    assert [successor("n3"), successor("n3/2"), successor("n3/9")] == ["n3/2", "n3/3", "n3/10"]
-    assert [node_of("n3"), node_of("n3/10")] == ["n3", "n3"]
+    assert [next_member_name("n3"), next_member_name("n3/2"), next_member_name("n3/9")] == ["n3/2", "n3/3", "n3/10"]
+    assert [member_node("n3"), member_node("n3/10")] == ["n3", "n3"]
 
 
 @pytest.mark.parametrize(("kind", "during"), [("remove", 2), ("add", 3), ("replace", 3)])
@@ -88,7 +88,7 @@ def test_two_live_members_are_swapped_in_one_change(simulated, tmp_path):
     (stays,) = set(names(5)) - set(nodes)
     trace = map(json.loads, (tmp_path / stays / "trace.jsonl").read_text().splitlines())
     joint = [(set(one["outgoing"]), set(one["config"])) for one in trace if "outgoing" in one]
-    assert ({stays, *nodes[:2]}, {stays, *map(successor, nodes[2:])}) in joint
+    assert ({stays, *nodes[:2]}, {stays, *map(next_member_name, nodes[2:])}) in joint
 
 
 @pytest.mark.parametrize(("error", "verdict"), [(None, "invalid"), (EnvironmentFailure("n1 is lost"), "unknown")])
@@ -107,7 +107,7 @@ def test_a_change_without_a_majority_goes_on_until_there_is_one(simulated):
 
     async def test(cluster, controller):
         await controller.begin(requested(MEMBERSHIP, kind="remove", target="one"))
-        (gone,) = set(cluster.environment.nodes) - {node_of(name) for name in await members(cluster)}
+        (gone,) = set(cluster.environment.nodes) - {member_node(name) for name in await members(cluster)}
         await controller.begin(requested(FAULTS["pause"], target="one"))  # one of two, so there is no majority
         before_ns = cluster.environment.now_ns()
         waiting = await controller.end("membership")
@@ -119,7 +119,7 @@ def test_a_change_without_a_majority_goes_on_until_there_is_one(simulated):
         return gone, await members(cluster)
 
     gone, now = simulated(test)
-    assert successor(gone) in now
+    assert next_member_name(gone) in now
 
 
 def test_a_pair_loses_no_majority(simulated):

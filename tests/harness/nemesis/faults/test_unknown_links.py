@@ -20,7 +20,7 @@ from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.record import Begun
 from splitbrain.harness.nemesis.targets import NothingToHit, View
 from splitbrain.harness.systems.cluster import Cluster
-from splitbrain.harness.undo_log import NoLedger
+from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import FIVE, calm, injection
 
 DEADLINE_NS = 60 * 10**9
@@ -80,7 +80,9 @@ def on_cluster(way, body):
         try:
             await environment.setup()
             assert await Cluster(environment, system).form(60) is None
-            await body(environment, FaultController(environment, Cluster(environment, system), NoLedger(), Random(1)))
+            await body(
+                environment, FaultController(environment, Cluster(environment, system), NullUndoLog(), Random(1))
+            )
         finally:
             await environment.teardown()
 
@@ -127,10 +129,10 @@ def test_probes_notice_a_partition_that_lets_ipv6_pass():
     async def body(environment, controller):
         await until_a_packet_arrives(environment)
         await environment.cut({"n1": frozenset({"n2"})})
-        assert not await environment.heard([("n2", "n1")])
-        inside = environment._networks.enter(environment.location("n1").address)
+        assert not await environment.probe_links([("n2", "n1")])
+        inside = environment._networks.command_prefix(environment.location("n1").address)
         subprocess.run([*inside, "ip6tables", "-I", "INPUT", "-j", "ACCEPT"], check=True, timeout=60)
-        assert await environment.heard([("n2", "n1")])
+        assert await environment.probe_links([("n2", "n1")])
 
     on_cluster("ipv6", body)
 
@@ -142,13 +144,13 @@ def test_without_ip6tables_partitions_are_refused_where_ipv6_is_configured(way, 
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
 
     async def body(environment, controller):
-        obstacles = await environment.obstacles()
+        obstacles = await environment.find_obstacles()
         if way == "ipv6":
             assert "fd00:5b::2, but ip6tables does not work on n1" in obstacles[Capability.PARTITION]
         else:
             assert not obstacles
             await environment.cut({"n1": frozenset({"n2"})})
-            assert not await environment.heard([("n2", "n1")])
+            assert not await environment.probe_links([("n2", "n1")])
 
     on_cluster(way, body)
 
@@ -156,7 +158,7 @@ def test_without_ip6tables_partitions_are_refused_where_ipv6_is_configured(way, 
 def test_an_address_that_several_machines_have_belongs_to_no_node():
     found = {f"n{n}": Addresses(("172.17.0.1", f"fd00::{n}"), (f"fd00::{n}",)) for n in (1, 2)}
     book = AddressBook({"n1": "192.0.2.1", "n2": "192.0.2.2"}, found)
-    assert book.of(["n1"]) == book.probed("n1") == ["192.0.2.1", "fd00::1"]
+    assert book.source_addresses(["n1"]) == book.probe_addresses("n1") == ["192.0.2.1", "fd00::1"]
     assert book.owners(["172.17.0.1", "fd00::2"]) == {"n2"}
 
 
