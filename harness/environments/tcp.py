@@ -18,7 +18,7 @@ async def connect(node: Node, address: tuple[str, int], timeout_s: float) -> Tcp
         async with asyncio.timeout(timeout_s):
             reader, writer = await asyncio.open_connection(host, port)
     except (OSError, TimeoutError) as error:
-        raise ConnectFailed(f"{node} at {host}:{port}: {error or 'timed out'}") from error
+        raise ConnectFailed(f"{node} at {host}:{port}: {str(error) or 'timed out'}") from error
     return TcpConnection(node, reader, writer)
 
 

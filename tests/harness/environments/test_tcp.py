@@ -72,3 +72,12 @@ def test_frames_of_any_size_are_echoed():
 def test_connecting_fails_where_nobody_listens():
     with pytest.raises(ConnectFailed, match=r"n1 at 127.0.0.1:1"):
         asyncio.run(connect("n1", ("127.0.0.1", 1), 5.0))
+
+
+def test_a_connection_that_times_out_says_so(monkeypatch):
+    async def never_connect(host, port):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(asyncio, "open_connection", never_connect)
+    with pytest.raises(ConnectFailed, match=r"n1 at 127.0.0.1:1: timed out"):
+        asyncio.run(connect("n1", ("127.0.0.1", 1), 0.0))
