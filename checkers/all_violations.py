@@ -1,7 +1,7 @@
 """Find one violation of each kind in a history that is not linearizable, so that one bug cannot hide another.
 
-`check` stops at the first violation. Here each key is checked again without the anomaly that was found, until what
-is left is linearizable. Every violation comes from `check`, so each is confirmed.
+`check` stops at the first violation. Here each key is checked again without the anomaly that was found, until the
+remainder is linearizable. Every violation comes from `check`, so each is confirmed.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from splitbrain.checkers.models.validation import wrap_model
 from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource
 
 MAX_ROUNDS = 10
-"""Checks of one key. Anomalies without a name are removed one at a time, and each makes the next check slower."""
+"""The maximum number of checks per key. Unnamed anomalies are removed one at a time, and each slows the next check."""
 
 MAX_STEPS_PER_ROUND, MAX_STEPS_PER_OPERATION = 1_000_000, 100
 
@@ -35,7 +35,7 @@ class Violations(NamedTuple):
 def find_all_violations(result: Result, meter: Meter, fault_times: Sequence[float] = ()) -> Violations:
     """Return the violations of the history that the result is about, beginning with the result's own.
 
-    `fault_times` are the moments at which faults began or ended, in ascending order.
+    `fault_times` are the times at which faults began or ended, in ascending order.
     """
     first = result.violation
     assert first is not None, "the result has a violation"
@@ -64,7 +64,7 @@ class _Search:
 
     def check_key(self, anomalies: KeyAnomalies, violation: Violation | None = None) -> None:
         """Add the violations of one key. `violation` is its first, if that is known."""
-        remainder = anomalies.whole
+        remainder = anomalies.original
         for _ in range(MAX_ROUNDS):
             if violation is None:
                 history = History(remainder.ops, self._source.history.source)

@@ -19,14 +19,14 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Isolation, Verdict, Violation
 from splitbrain.checkers.transactions.kernels.dependencies import REALTIME
-from splitbrain.checkers.transactions.levels import level_named
+from splitbrain.checkers.transactions.levels import get_level
 
 _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}
 
 
 def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault_times: Sequence[float]) -> Violations:
     """Return the violations that show lost writes or appends. There are none at levels that ignore real time."""
-    if level_named(isolation.level).time != REALTIME:
+    if get_level(isolation.level).time != REALTIME:
         return Violations((), is_complete=True)
     are_lists = isolation.model == LIST_APPEND
     transactions, is_well_formed = [], True
@@ -35,10 +35,10 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
             for op in interruptible(history):
                 try:
                     if op.status != "fail":
-                        transactions.append((op, _external_steps(op, are_lists)))
+                        transactions.append((op, _list_external_steps(op, are_lists)))
                 except ModelError:
                     is_well_formed = False
-                    transactions.append(_without_reply(op, are_lists))
+                    transactions.append(_as_indeterminate(op, are_lists))
     except BudgetExceededError:
         return Violations((), is_complete=False)
     width = max((len(steps) for _, steps in transactions), default=1)
@@ -51,16 +51,16 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     return Violations([_with_transaction_ranks(violation, width) for violation in lost], is_well_formed and is_complete)
 
 
-def _without_reply(transaction: Operation, are_lists: bool) -> tuple[Operation, list[TransactionStep]]:
+def _as_indeterminate(transaction: Operation, are_lists: bool) -> tuple[Operation, list[TransactionStep]]:
     """Return a malformed transaction as indeterminate, with the writes that it requested if those can be read.
 
     Leaving out a write cannot make another one look lost. A read of its value is unexpected, which is not a loss.
     """
-    unknown = structs.replace(transaction, status="info", result=None, return_time=None, return_rank=NEVER)
+    indeterminate = structs.replace(transaction, status="info", result=None, return_time=None, return_rank=NEVER)
     try:
-        return unknown, _external_steps(unknown, are_lists)
+        return indeterminate, _list_external_steps(indeterminate, are_lists)
     except ModelError:
-        return unknown, []
+        return indeterminate, []
 
 
 def _as_operations(transaction: Operation, steps: Sequence[TransactionStep], width: int) -> Iterator[Operation]:
@@ -89,10 +89,10 @@ def _with_transaction_ranks(violation: Violation, width: int) -> Violation:
     return replace(violation, blocked=restore(violation.blocked), window=window, prefix=prefix)
 
 
-def _external_steps(transaction: Operation, are_lists: bool) -> list[TransactionStep]:
-    """Return what other transactions can see: all appends, the last write of each key, and reads before either.
+def _list_external_steps(transaction: Operation, are_lists: bool) -> list[TransactionStep]:
+    """Return the externally visible steps: all appends, the last write of each key, and reads that precede either.
 
-    Reads that did not return a list where one is due are left out. Raises ModelError.
+    In a history of lists, reads that returned something other than a list or null are omitted. Raises ModelError.
     """
     reads, updates, written = [], {}, set()
     for step in steps_with_raw_reads(transaction, are_lists):

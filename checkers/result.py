@@ -14,6 +14,7 @@ from splitbrain.checkers.history.display import format_key, format_values, one_l
 from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeFormatter, TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
 from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.type_mismatch import ReplySurvey
 
 MAX_ROWS = 100  # of a printed counterexample; further rows are omitted from the middle
@@ -41,18 +42,6 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
     return Verdict.VALID if seen else Verdict.UNKNOWN
 
 
-class AnomalyName(StrEnum):
-    """The kind of a violation of a built-in model. Signatures contain these strings, so they must not change."""
-
-    STALE_READ = "stale read"
-    LOST_WRITE = "lost write"
-    LOST_ELEMENT = "lost element"
-    DUPLICATE = "duplicated element"
-    UNEXPECTED_VALUE = "unexpected value"
-    OUT_OF_ORDER = "out of order"
-    WRONG_TOTAL = "wrong total"
-
-
 class ViolationSource(NamedTuple):
     """The inputs of the check that found a violation. `survey` identifies corrupt replies by their types."""
 
@@ -74,6 +63,7 @@ class Violation:
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
     - `span` is the time span of the whole run.
     - `anomaly` is the kind of violation, if known.
+    - `label` is the anomaly that `sentence` names at its end, if any. It may be an engine's provisional guess.
     - `source` lets a caller search for further violations.
     """
 
@@ -87,6 +77,7 @@ class Violation:
     shortest: bool = False
     span: TimeSpan = UNKNOWN_SPAN
     anomaly: AnomalyName | None = None
+    label: AnomalyName | None = field(default=None, repr=False, compare=False)
     source: ViolationSource | None = field(default=None, repr=False, compare=False)
 
     @property

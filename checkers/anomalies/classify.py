@@ -22,37 +22,31 @@ from splitbrain.checkers import models
 from splitbrain.checkers.anomalies.missed_writes import (
     Miss,
     Staleness,
-    bank_misses,
-    counter_misses,
-    only_grows,
-    register_misses,
-    set_misses,
-    string_misses,
+    find_bank_misses,
+    find_counter_misses,
+    find_register_misses,
+    find_set_misses,
+    find_string_misses,
+    is_grow_only,
 )
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, Key, Operation
 from splitbrain.checkers.models import Model, ModelError
+from splitbrain.checkers.models.anomaly_names import LABELS, AnomalyName
 from splitbrain.checkers.models.bank import sum_balances
 from splitbrain.checkers.models.hints import INSERTIONS, as_elements, find_duplicate
 from splitbrain.checkers.models.queues import QUEUES, starts_empty
 from splitbrain.checkers.models.registers import cas_argument, is_update, value_after, values_by_version
 from splitbrain.checkers.models.validation import BuiltInStep
-from splitbrain.checkers.result import AnomalyName, Violation, ViolationSource
+from splitbrain.checkers.result import Violation, ViolationSource
 
 VERSIONED_REGISTERS = ("versioned-register", "revision-register")
 MAPS = ("kv", "kv-unsplit", "multi-register")
 LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT)
-_LABELS = {
-    AnomalyName.STALE_READ: ": a stale read",
-    AnomalyName.LOST_WRITE: ": a lost write",
-    AnomalyName.LOST_ELEMENT: ": a lost element",
-    AnomalyName.OUT_OF_ORDER: ": out of order",
-}
-"""How the sentence of a violation ends. An engine sees too little of the history to tell the first three apart."""
 
 
 class Remainder(NamedTuple):
-    """What is left to check of one key."""
+    """The operations of one key that remain to be checked, and the model to check them with."""
 
     ops: Sequence[Operation]
     model: Model
@@ -70,7 +64,7 @@ class Diagnoser:
         history, model = self._history, self._model
         parts = history.by_key() if model.splits_keys else [history]
         return {
-            part.columns.keys[0] if model.splits_keys else None: _class_for(model)(
+            part.columns.keys[0] if model.splits_keys else None: _choose_anomalies_class(model)(
                 Remainder([op for op in part if model.is_relevant(op)], model), self._fault_times, self._is_lost
             )
             for part in parts
@@ -84,22 +78,25 @@ class Diagnoser:
         return miss.may_be_lost and not self._staleness.explains(miss)  # the first is cheap, the second needs all keys
 
     def diagnose(self, violation: Violation) -> Violation:
-        """Return the violation with the name of its anomaly, and a sentence that agrees with that."""
-        name, line = self.keys[violation.key].diagnose(violation), violation.blocked.line
+        """Return the violation with the name of its anomaly.
+
+        If either that name or the engine's label is a loss, the sentence is relabelled to agree with the name.
+        """
+        name = self.keys[violation.key].diagnose(violation)
+        if name not in LABELS or (name not in LOSSES and violation.label not in LOSSES):
+            return replace(violation, anomaly=name)
+        line = violation.blocked.line
         where = f" ({PurePath(self._history.source).name}:{line})" if line else ""
-        sentence = violation.sentence.removesuffix(where)
-        stated = next((other for other, label in _LABELS.items() if sentence.endswith(label)), None)
-        if name in _LABELS and (name in LOSSES or stated in LOSSES):
-            sentence = sentence.removesuffix(_LABELS[stated] if stated else "") + _LABELS[name]
-            return replace(violation, anomaly=name, sentence=sentence + where)
-        return replace(violation, anomaly=name)
+        old_label = LABELS[violation.label] if violation.label else ""
+        unlabelled = violation.sentence.removesuffix(where).removesuffix(old_label)
+        return replace(violation, anomaly=name, label=name, sentence=unlabelled + LABELS[name] + where)
 
 
 class KeyAnomalies:
-    """The anomalies of one key under any model. They have no names."""
+    """Classifies and removes the anomalies of one key. This base class works for any model, and names none."""
 
-    def __init__(self, whole: Remainder, fault_times: Sequence[float], is_lost: Callable[[Miss], bool]) -> None:
-        self.whole = whole
+    def __init__(self, original: Remainder, fault_times: Sequence[float], is_lost: Callable[[Miss], bool]) -> None:
+        self.original = original
         self._fault_times = fault_times
         self._is_lost = is_lost
 
@@ -129,7 +126,7 @@ class _ValueAnomalies(KeyAnomalies):
         """If a read misses several writes, the one that is most likely lost takes precedence."""
         return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
 
-    def _name(self, op: Operation) -> AnomalyName | None:
+    def _classify(self, op: Operation) -> AnomalyName | None:
         """Return the anomaly that the operation shows by itself."""
         miss = self._miss_by_read.get(op.call_rank)
         if miss is None:
@@ -141,73 +138,79 @@ class _ValueAnomalies(KeyAnomalies):
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         blocked = violation.blocked
-        return self._name(blocked) or (AnomalyName.STALE_READ if blocked.f == "read" else None)
+        return self._classify(blocked) or (AnomalyName.STALE_READ if blocked.f == "read" else None)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         blocked = violation.blocked
-        if self._name(blocked) is None:
+        if self._classify(blocked) is None:
             return super().remove(violation, remainder)
-        return remainder._replace(ops=_forget_outcomes(remainder.ops, lambda op: self._is_alike(op, blocked)))
+        return remainder._replace(ops=_forget_outcomes(remainder.ops, lambda op: self._is_same_kind(op, blocked)))
 
-    def _is_alike(self, op: Operation, blocked: Operation) -> bool:
-        return self._name(op) is self._name(blocked)
+    def _is_same_kind(self, op: Operation, blocked: Operation) -> bool:
+        return self._classify(op) is self._classify(blocked)
 
 
 class _RegisterAnomalies(_ValueAnomalies):
     @property
     def _initial(self) -> Hashable:
-        model = self.whole.model
+        model = self.original.model
         return model.initial[0] if isinstance(model.initial, tuple) and not model.single_value else model.initial
 
     @cached_property
-    def _first_written(self) -> dict[Hashable, int]:
+    def _first_write_ranks(self) -> dict[Hashable, int]:
         """The rank at which the first write of each value was called."""
-        return {value_after(op): op.call_rank for op in reversed(self.whole.ops) if is_update(op)} | {self._initial: -1}
+        return {value_after(op): op.call_rank for op in reversed(self.original.ops) if is_update(op)} | {
+            self._initial: -1
+        }
 
     @cached_property
     def _value_by_version(self) -> dict[int, Hashable]:
-        return values_by_version(op for op in self.whole.ops if is_update(op))
+        return values_by_version(op for op in self.original.ops if is_update(op))
 
     def _find_misses(self) -> Sequence[Miss]:
-        ops, model = self.whole
-        return list(register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
+        ops, model = self.original
+        return list(find_register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
 
     def _is_unexpected(self, op: Operation) -> bool:
         is_read = op.returned and not is_update(op) and value_after(op) is not UNSET
-        return is_read and self._first_written.get(value_after(op), NEVER) > op.return_rank
+        return is_read and self._first_write_ranks.get(value_after(op), NEVER) > op.return_rank
 
-    def _is_alike(self, op: Operation, blocked: Operation) -> bool:
-        return super()._is_alike(op, blocked) and self._has_wrong_version(op) == self._has_wrong_version(blocked)
+    def _is_same_kind(self, op: Operation, blocked: Operation) -> bool:
+        return super()._is_same_kind(op, blocked) and self._has_wrong_version(op) == self._has_wrong_version(blocked)
 
     def _has_wrong_version(self, op: Operation) -> bool:
         return op.version is not None and self._value_by_version.get(op.version, value_after(op)) != value_after(op)
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         blocked = violation.blocked
-        if is_update(blocked) and _ignores_a_write(blocked, self.whole.ops, self._initial):
+        if is_update(blocked) and _ignores_a_write(blocked, self.original.ops, self._initial):
             return AnomalyName.LOST_WRITE
         return super().diagnose(violation)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         if not is_update(violation.blocked):
             return super().remove(violation, remainder)
-        # From here on, versions and comparisons may all be wrong as a consequence. The values still say something,
-        # and so does a cas that found a value which no client wrote.
-        keeps_unexpected = not self._found_unexpected(violation.blocked)
+        # After a bad update, all later versions and comparisons may be wrong as a consequence, so they are dropped. The
+        # values can still be checked, and so can a cas that found a value which no client wrote.
+        keeps_unexpected = not self._expects_unwritten_value(violation.blocked)
         ops = [
             _as_plain_write(op)
-            if is_update(op) and not (keeps_unexpected and self._found_unexpected(op))
+            if is_update(op) and not (keeps_unexpected and self._expects_unwritten_value(op))
             else structs.replace(op, version=None)
             for op in remainder.ops
         ]
         return Remainder(ops, models.cas_register(self._initial))
 
-    def _found_unexpected(self, update: Operation) -> bool:
-        return update.f == "cas" and cas_argument(update)[0] not in self._first_written
+    def _expects_unwritten_value(self, update: Operation) -> bool:
+        return update.f == "cas" and cas_argument(update)[0] not in self._first_write_ranks
 
 
 def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hashable) -> bool:
-    """Return whether the update reused or undercut the version of a completed one, or replaced an overwritten value."""
+    """Return whether the update shows a lost write.
+
+    It does if its version is no higher than that of a completed update, or if it is a cas that replaced a value which
+    had already been overwritten.
+    """
     earlier = [op for op in ops if is_update(op) and op.return_rank < update.call_rank]
     if update.version is not None and any(op.version is not None and op.version >= update.version for op in earlier):
         return True
@@ -223,7 +226,7 @@ class _MapAnomalies(_ValueAnomalies):
 
     @cached_property
     def _is_satisfiable(self) -> Callable[[Operation], bool]:
-        ops, model = self.whole
+        ops, model = self.original
         assert model.satisfiable is not None, "built-in maps have this hint"
         return model.satisfiable(ops)
 
@@ -231,9 +234,9 @@ class _MapAnomalies(_ValueAnomalies):
         return not self._is_satisfiable(op)
 
     def _find_misses(self) -> Sequence[Miss]:
-        ops, model = [op for op in self.whole.ops if self._is_satisfiable(op)], self.whole.model
+        ops, model = [op for op in self.original.ops if self._is_satisfiable(op)], self.original.model
         if model.projections is None:
-            return list(string_misses(ops, model.initial, self._fault_times))
+            return list(find_string_misses(ops, model.initial, self._fault_times))
         ops_by_name = defaultdict[Hashable, list[Operation]](list)
         for op in interruptible(ops):
             for name in model.projections.names(op):
@@ -243,24 +246,24 @@ class _MapAnomalies(_ValueAnomalies):
         for name, part in ops_by_name.items():
             initial = model.projections.model(name).initial
             if model.datatype == "multi-register":
-                misses += register_misses(part, initial, self._fault_times, counts_versions=False)
+                misses += find_register_misses(part, initial, self._fault_times, counts_versions=False)
             else:
-                misses += string_misses(part, initial, self._fault_times)
+                misses += find_string_misses(part, initial, self._fault_times)
         return misses
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
-        return self._name(violation.blocked)
+        return self._classify(violation.blocked)
 
 
 class _CounterAnomalies(_ValueAnomalies):
     @property
     def _initial(self) -> int:
-        assert isinstance(self.whole.model.initial, int)
-        return self.whole.model.initial
+        assert isinstance(self.original.model.initial, int)
+        return self.original.model.initial
 
     @cached_property
     def _adds(self) -> Sequence[Operation]:
-        return [op for op in self.whole.ops if op.f == "add" and type(op.value) is int]
+        return [op for op in self.original.ops if op.f == "add" and type(op.value) is int]
 
     @cached_property
     def _extreme_totals(self) -> list[list[int]]:
@@ -269,13 +272,13 @@ class _CounterAnomalies(_ValueAnomalies):
         return [list(accumulate(part, initial=self._initial)) for part in amounts]
 
     def _find_misses(self) -> Sequence[Miss]:
-        return list(counter_misses(self.whole.ops, self._initial))
+        return list(find_counter_misses(self.original.ops, self._initial))
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
-        return super().diagnose(violation) if only_grows(self.whole.ops) else self._name(violation.blocked)
+        return super().diagnose(violation) if is_grow_only(self.original.ops) else self._classify(violation.blocked)
 
     def _is_unexpected(self, op: Operation) -> bool:
-        """Return whether a read has a total that no subset of the additions so far comes near."""
+        """Return whether a read's total is outside the range that the additions called so far can reach."""
         if op.f != "read" or not op.returned:
             return False
         count = bisect_left(self._adds, op.return_rank, key=attrgetter("call_rank"))
@@ -284,10 +287,10 @@ class _CounterAnomalies(_ValueAnomalies):
 
 
 class _BankAnomalies(_ValueAnomalies):
-    """A total is wrong for a moment if a read sees half of a transfer, and for good if that half is lost."""
+    """A total is wrong temporarily if a read sees half of a transfer, and permanently if the other half is lost."""
 
-    def _total(self, read: Operation) -> object:
-        """Return the total that the read saw, or None if it is no collection of amounts."""
+    def _sum_read(self, read: Operation) -> object:
+        """Return the total that the read saw, or None if its result is not a collection of amounts."""
         try:
             total = sum_balances(read.result, overdrafts=True)
         except ModelError:
@@ -295,20 +298,20 @@ class _BankAnomalies(_ValueAnomalies):
         return None if isinstance(total, str) else total
 
     def _is_unexpected(self, op: Operation) -> bool:
-        return op.f == "read" and op.status == "ok" and self._total(op) is None
+        return op.f == "read" and op.status == "ok" and self._sum_read(op) is None
 
     def _find_misses(self) -> Sequence[Miss]:
-        reads = (op for op in interruptible(self.whole.ops) if op.f == "read" and op.status == "ok" and op.returned)
-        totals = [(read, total) for read in reads if (total := self._total(read)) is not None]
-        initial = self.whole.model.initial
-        return list(bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
+        reads = (op for op in interruptible(self.original.ops) if op.f == "read" and op.status == "ok" and op.returned)
+        totals = [(read, total) for read in reads if (total := self._sum_read(read)) is not None]
+        initial = self.original.model.initial
+        return list(find_bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
 
-    def _name(self, op: Operation) -> AnomalyName | None:
-        name = super()._name(op)
+    def _classify(self, op: Operation) -> AnomalyName | None:
+        name = super()._classify(op)
         return AnomalyName.WRONG_TOTAL if name is AnomalyName.STALE_READ else name
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
-        return self._name(violation.blocked)
+        return self._classify(violation.blocked)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         if self._is_overdrawn(violation.blocked):
@@ -317,7 +320,7 @@ class _BankAnomalies(_ValueAnomalies):
 
     def _is_overdrawn(self, op: Operation) -> bool:
         """Return whether a read has the right total, but a negative balance."""
-        has_right_total = op.f == "read" and op.status == "ok" and self._name(op) is None
+        has_right_total = op.f == "read" and op.status == "ok" and self._classify(op) is None
         return has_right_total and isinstance(sum_balances(op.result, overdrafts=False), str)
 
 
@@ -325,11 +328,11 @@ class _SetAnomalies(KeyAnomalies):
     """One read of a set may show several anomalies, so they belong to elements and not to reads."""
 
     def _find_misses(self) -> Sequence[Miss]:
-        return list(set_misses([op for op in self.whole.ops if not _is_malformed(op)]))
+        return list(find_set_misses([op for op in self.original.ops if not _is_malformed(op)]))
 
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:
-        ops, model = self.whole
+        ops, model = self.original
         added = {*as_elements(model.initial), *(op.value for op in ops if op.f == "add")}
         read = frozenset().union(*(as_elements(op.result) for op in ops if op.f == "read"))
         return dict.fromkeys(read - added, AnomalyName.UNEXPECTED_VALUE) | {
@@ -359,8 +362,8 @@ class _SetAnomalies(KeyAnomalies):
                 read, result=tuple(element for element in read.result or () if element not in ignored)
             )
 
-        kept = [op for op in remainder.ops if op.f == "read" or op.value not in ignored]
-        ops = [without_ignored(op) if op.f == "read" and not _is_malformed(op) else op for op in kept]
+        remaining = [op for op in remainder.ops if op.f == "read" or op.value not in ignored]
+        ops = [without_ignored(op) if op.f == "read" and not _is_malformed(op) else op for op in remaining]
         return Remainder(ops, models.set_model(as_elements(remainder.model.initial) - ignored))
 
 
@@ -369,13 +372,16 @@ class _QueueAnomalies(KeyAnomalies):
 
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:
-        ops = self.whole.ops
+        ops = self.original.ops
         added = Counter(op.value for op in ops if op.f in INSERTIONS)
-        taken = Counter(op.result for op in ops if op.f not in INSERTIONS and op.returned and op.result is not None)
+        removed = Counter(op.result for op in ops if op.f not in INSERTIONS and op.returned and op.result is not None)
         last_empty, drained = max(((op.call_rank, op.return_rank) for op in ops if _found_empty(op)), default=(-1, -1))
-        lost = [op.value for op in ops if op.f in INSERTIONS and op.return_rank < last_empty and op.value not in taken]
+        lost = [
+            op.value for op in ops if op.f in INSERTIONS and op.return_rank < last_empty and op.value not in removed
+        ]
         surplus = {
-            value: AnomalyName.DUPLICATE if value in added else AnomalyName.UNEXPECTED_VALUE for value in taken - added
+            value: AnomalyName.DUPLICATE if value in added else AnomalyName.UNEXPECTED_VALUE
+            for value in removed - added
         }
         # Each indeterminate dequeue may have taken one of the values that no client received.
         indeterminate = sum(op.f not in INSERTIONS and not op.returned and op.call_rank < drained for op in ops)
@@ -397,11 +403,11 @@ class _QueueAnomalies(KeyAnomalies):
         if name is AnomalyName.OUT_OF_ORDER:
             unordered = [structs.replace(op, f="enqueue" if op.f in INSERTIONS else "dequeue") for op in ops]
             return Remainder(unordered, models.unordered_queue())
-        kept = [op for op in ops if self._names.get(op.value if op.f in INSERTIONS else op.result) is not name]
-        return Remainder(kept, model)
+        remaining = [op for op in ops if self._names.get(op.value if op.f in INSERTIONS else op.result) is not name]
+        return Remainder(remaining, model)
 
 
-def _class_for(model: Model) -> type[KeyAnomalies]:
+def _choose_anomalies_class(model: Model) -> type[KeyAnomalies]:
     if model.datatype in ("register", *VERSIONED_REGISTERS):
         return _RegisterAnomalies
     if model.datatype in QUEUES and starts_empty(model):
@@ -422,14 +428,14 @@ def _found_empty(op: Operation) -> bool:
     return op.f not in INSERTIONS and op.returned and op.result is None
 
 
-def _forget_outcomes(ops: Sequence[Operation], is_chosen: Callable[[Operation], bool]) -> list[Operation]:
-    """Return the operations with the chosen ones as indeterminate, or without them if they failed."""
+def _forget_outcomes(ops: Sequence[Operation], should_forget: Callable[[Operation], bool]) -> list[Operation]:
+    """Return the operations with the selected ones made indeterminate, or dropped if they failed."""
     return [
         structs.replace(op, status="info", result=None, version=None, return_time=None, return_rank=NEVER)
-        if is_chosen(op)
+        if should_forget(op)
         else op
         for op in ops
-        if not (op.status == "fail" and is_chosen(op))
+        if not (op.status == "fail" and should_forget(op))
     ]
 
 

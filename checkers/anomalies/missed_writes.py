@@ -37,7 +37,7 @@ _call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
 
 
 class Symptom(Flag):
-    """What a read cannot show if it comes from a single copy that applies all writes in order, however late."""
+    """Evidence that a read did not come from a single replica that applies all writes in order, however late."""
 
     NONE = 0
     REGRESSION = auto()
@@ -72,7 +72,7 @@ class Staleness:
         self._symptoms = reduce(or_, {miss.symptoms for miss in misses if not miss.may_be_lost}, Symptom.NONE)
 
     def explains(self, miss: Miss) -> bool:
-        """Return whether the miss may be one more stale read. One that is overwritten gets the benefit of the doubt."""
+        """Return whether the miss may be just another stale read. A looser bound applies if it is overwritten later."""
         max_lag = self._max_possible_lag if miss.is_overwritten else self._max_lag
         return miss.age < LAG_MARGIN * max_lag and miss.symptoms in self._symptoms
 
@@ -94,7 +94,7 @@ def _last_fault_before(fault_times: Sequence[float], time: float) -> float:
 # -- registers
 
 
-def register_misses(
+def find_register_misses(
     ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float], *, counts_versions: bool
 ) -> Iterator[Miss]:
     """Yield a miss for each read of an overwritten value. A failed cas that reports the value counts as a read."""
@@ -104,7 +104,7 @@ def register_misses(
     for stale in find_stale_observations(register.writes, register.observations, lambda _: initial):
         read = stale.observation.operation
         is_read = read.f == "read" or read.status == "fail"
-        if is_read and stale.overwritten is not None and (missed := register.writes_missed_by(stale.observation)):
+        if is_read and stale.overwritten is not None and (missed := register.find_missed_writes(stale.observation)):
             misses.append((read, missed))
             reads_by_oldest_write.setdefault(missed[0].operation.call_rank, []).append(read)
     newest_missed = {missed[0].operation.call_rank: missed[-1].operation for _, missed in misses}
@@ -148,7 +148,7 @@ class _Register:
             return write
         return replace(write, operation=replace(op, return_rank=reader.return_rank, return_time=reader.return_time))
 
-    def writes_missed_by(self, observation: Observation) -> list[Update]:
+    def find_missed_writes(self, observation: Observation) -> list[Update]:
         """Return writes between that of the observed value and the read, in order of their returns."""
         read, sources = observation.operation, self._writes_by_value[observation.value]
         source_count = bisect_left(sources, read.call_rank, key=_call_rank)
@@ -175,7 +175,7 @@ class _Register:
         """
         oldest, newest = missed[0].operation, missed[-1].operation
         last_fault = self._last_fault_before(return_time(read))
-        stale_since = self._kept_since(read, missed)
+        stale_since = self._oldest_retained_write_time(read, missed)
         is_known_stale = stale_since <= return_time(oldest)
         if not is_known_stale and self._comes_from_old_copy(read, missed):
             # All copies may have lost what was written before the last fault, so that part is no proof of lag.
@@ -197,10 +197,10 @@ class _Register:
             is_overwritten=self.changes_after(read),
         )
 
-    def _kept_since(self, read: Operation, missed: Sequence[Update]) -> float:
-        """Return when the oldest missed write completed that the system is known to have kept, or infinity.
+    def _oldest_retained_write_time(self, read: Operation, missed: Sequence[Update]) -> float:
+        """Return the completion time of the oldest missed write that the system is known to have retained, or infinity.
 
-        A write that is read later speaks for the writes that it has overwritten, but only back to the last fault: a
+        A write that is read later vouches for the writes that it has overwritten, but only back to the last fault: a
         node that restarts without its data also accepts new writes.
         """
         times = [return_time(write.operation) for write in missed]
@@ -253,7 +253,7 @@ class _Register:
 # -- strings
 
 
-def string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float]) -> Iterator[Miss]:
+def find_string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequence[float]) -> Iterator[Miss]:
     """Yield the misses of one key of `kv`: its puts are like writes to a register, its appends like additions."""
     puts = [op for op in interruptible(ops) if op.f == "put"]
     prefixes = {initial, *(put.value for put in puts)}
@@ -266,11 +266,13 @@ def string_misses(ops: Sequence[Operation], initial: Hashable, fault_times: Sequ
         return replace(op, f="read", result=next((start for start in starts if start in prefixes), op.result))
 
     register_ops = [as_register_op(op) for op in interruptible(ops) if op.f != "append"]
-    yield from register_misses(register_ops, initial, fault_times, counts_versions=False)
-    yield from _append_misses(ops, [put for put in puts if put.status != "fail"], fault_times)
+    yield from find_register_misses(register_ops, initial, fault_times, counts_versions=False)
+    yield from _find_append_misses(ops, [put for put in puts if put.status != "fail"], fault_times)
 
 
-def _append_misses(ops: Sequence[Operation], puts: Sequence[Operation], fault_times: Sequence[float]) -> Iterator[Miss]:
+def _find_append_misses(
+    ops: Sequence[Operation], puts: Sequence[Operation], fault_times: Sequence[float]
+) -> Iterator[Miss]:
     """Yield misses for the gets that lack a completed append which no put can have overwritten.
 
     Of the appends that a get lacks, only the oldest of each kind is reported: seen later, possibly lost, or neither.
@@ -287,7 +289,7 @@ def _append_misses(ops: Sequence[Operation], puts: Sequence[Operation], fault_ti
             later = [
                 op for op in later[: bisect_left(later, overwritten, key=_call_rank)] if op.return_rank < overwritten
             ]
-        if not (lacking := _gets_without(str(append.value), later)):
+        if not (lacking := _find_gets_without(str(append.value), later)):
             continue
         first, last = lacking[0], lacking[-1]
         follows_fault = _last_fault_before(fault_times, return_time(last)) >= return_time(append)
@@ -300,7 +302,7 @@ def _append_misses(ops: Sequence[Operation], puts: Sequence[Operation], fault_ti
             yield Miss(get, append, age, 0 if is_missing_at_end else age, may_be_lost)
 
 
-def _gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
+def _find_gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
     offset = gets[-1].result.find(value) if gets else 0  # an appended value rarely moves, so this saves most searches
     return [get for get in gets if not get.result.startswith(value, offset) and value not in get.result]
 
@@ -308,7 +310,7 @@ def _gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
 # -- sets
 
 
-def set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
+def find_set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
     """Yield a miss for each element that a read lacks, with the last such read. Ignores elements that are removed."""
     removed = {op.value for op in interruptible(ops) if op.f == "remove"}
     adds = {
@@ -323,10 +325,10 @@ def set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
     for read in interruptible(reads):
         while evidence and evidence[-1].return_rank < read.call_rank:
             op = evidence.pop()
-            shown = {op.value} if op.f == "add" else as_elements(op.result) & adds.keys()
-            present_since |= dict.fromkeys(shown - present_since.keys(), return_time(op))
+            observed = {op.value} if op.f == "add" else as_elements(op.result) & adds.keys()
+            present_since |= dict.fromkeys(observed - present_since.keys(), return_time(op))
             if op.f == "read":
-                already_read |= shown
+                already_read |= observed
         if not (missing := present_since.keys() - as_elements(read.result)):
             continue
         newest_call = max((adds[element].call_rank for element in as_elements(read.result) & adds.keys()), default=-1)
@@ -341,7 +343,7 @@ def set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
 # -- counters
 
 
-def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
+def find_counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
     """Yield a miss for each total that is too low, if the counter only grows.
 
     Later additions hide which one is missing, so a read is known to be stale only if a later total is high enough.
@@ -349,7 +351,7 @@ def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
     adds = sorted(
         (op for op in interruptible(ops) if op.f == "add" and op.returned and op.status == "ok"), key=_return_rank
     )
-    if not only_grows(ops):
+    if not is_grow_only(ops):
         return
     totals = list(accumulate((add.value for add in adds), initial=initial))
     reads = [op for op in interruptible(ops) if op.returned and reports_total(op) and type(op.result) is int]
@@ -368,14 +370,14 @@ def counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss]:
             yield Miss(read, adds[completed - 1], age, age if has_caught_up else 0, not has_caught_up, symptoms)
 
 
-def only_grows(ops: Iterable[Operation]) -> bool:
+def is_grow_only(ops: Iterable[Operation]) -> bool:
     return all(type(op.value) is int and op.value >= 0 for op in interruptible(ops) if op.f == "add")
 
 
 # -- banks
 
 
-def bank_misses(totals: Sequence[tuple[Operation, object]], expected: object) -> Iterator[Miss]:
+def find_bank_misses(totals: Sequence[tuple[Operation, object]], expected: object) -> Iterator[Miss]:
     """Yield a miss for each read with a wrong total. Part of a transfer may be lost if no later total is right."""
     groups = [
         (is_right, [read for read, _ in group]) for is_right, group in groupby(totals, lambda t: t[1] == expected)

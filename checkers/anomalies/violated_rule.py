@@ -8,8 +8,9 @@ from splitbrain.checkers.anomalies.classify import VERSIONED_REGISTERS
 from splitbrain.checkers.anomalies.legacy_rule import UNEXPLAINED, BrokenRule, legacy_rule
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.validation import BuiltInStep
-from splitbrain.checkers.result import AnomalyName, Violation
+from splitbrain.checkers.result import Violation
 
 VERSION_GOES_BACK = "a version goes back"
 

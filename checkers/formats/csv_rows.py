@@ -1,6 +1,6 @@
-"""Tables: a header that names the fields, then a row for each operation or event.
+"""Read CSV files: a header that names the fields, then a row for each operation or event.
 
-A cell is JSON if it can be read as such, and text otherwise. An empty one is null.
+A cell is parsed as JSON if possible, and is a string otherwise. An empty cell is null.
 """
 
 import csv
@@ -10,70 +10,77 @@ from itertools import chain
 
 import msgspec
 
-from splitbrain.checkers.formats.fields import FORMS, OF_OPERATIONS, Fields, is_called
+from splitbrain.checkers.formats.fields import OPERATION_ALIASES, REQUIRED_FIELDS_HINT, FieldMapper, matches_name
 from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 DELIMITERS = ",;\t|"
-WORDS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False, "nan": float("nan")}
+LITERALS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False, "nan": float("nan")}
 
 
-def delimiter_of(line: bytes, f: str = "f") -> str | None:
-    """Return what separates the cells if the line is a header, with a column for the name of the operation."""
+def detect_delimiter(line: bytes, f: str = "f") -> str | None:
+    """Return the delimiter if the line is a header with a column for the operation's name; otherwise None."""
     text = line.decode(errors="replace")
     delimiter = max(DELIMITERS, key=text.count)
     names = [name.strip().strip('"') for name in text.split(delimiter)]
-    is_header = len(names) > 2 and any(name == f or is_called(name, f"f|{OF_OPERATIONS['f']}") for name in names)
+    is_header = len(names) > 2 and any(name == f or matches_name(name, f"f|{OPERATION_ALIASES['f']}") for name in names)
     return delimiter if is_header else None
 
 
-def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. A header may have a title above it, and be repeated. Raises HistoryError."""
-    rows = _rows(iter(lines), fields, limits)
+def parse_events(lines: Iterable[bytes], fields: FieldMapper, limits: FileLimits) -> Iterator[tuple[int, Event]]:
+    """Yield (line, event) pairs. A title above the header and repeated headers are skipped. Raises HistoryError."""
+    rows = _read_rows(iter(lines), fields, limits)
     _, header = next(rows)
     names = [name or f"column {number}" for number, name in enumerate(header, 1)]
     if len(set(names)) < len(names):
         [(repeated, _)] = Counter(names).most_common(1)
         raise HistoryError(f"{fields.source}: two columns are called {repeated!r}; rename one")
-    readers = [_key if name == fields.given.get("key") or is_called(name, "key") else _value for name in names]
+    parsers = [
+        _parse_key if name == fields.overrides.get("key") or matches_name(name, "key") else _parse_cell
+        for name in names
+    ]
     for line, cells in rows:
         if not any(cells) or cells == header:
             continue
         if len(cells) < len(header) or any(cells[len(header) :]):
             problem = f"{len(cells)} cells under a header of {len(header)}"
             raise HistoryError(f"{fields.source}:{line}: {problem}; write all cells, and lists in quotes")
-        columns = zip(names, readers, cells, strict=False)
-        record = {name: read(cell) for name, read, cell in columns if cell or name != "actual"}
-        for event in fields.events(record, line):
+        columns = zip(names, parsers, cells, strict=False)
+        record = {name: parse(cell) for name, parse, cell in columns if cell or name != "actual"}
+        for event in fields.to_events(record, line):
             yield line, event
 
 
-def _rows(lines: Iterator[bytes], fields: Fields, limits: FileLimits) -> Iterator[tuple[int, list[str]]]:
-    """Yield the line and the cells of each row, from the header on."""
-    for above, first in enumerate(lines):
-        if delimiter := delimiter_of(first, fields.given.get("f", "f")):
+def _read_rows(lines: Iterator[bytes], fields: FieldMapper, limits: FileLimits) -> Iterator[tuple[int, list[str]]]:
+    """Yield the line number and the cells of each row, starting with the header."""
+    for lines_before_header, header in enumerate(lines):
+        if delimiter := detect_delimiter(header, fields.overrides.get("f", "f")):
             csv.field_size_limit(max(csv.field_size_limit(), min(limits.line_bytes, 1 << 30)))
-            texts = (line.decode() for line in chain([first], lines))
-            reader = csv.reader(texts, delimiter=delimiter, skipinitialspace=True, strict=True)
+            decoded = (line.decode() for line in chain([header], lines))
+            reader = csv.reader(decoded, delimiter=delimiter, skipinitialspace=True, strict=True)
             try:
-                yield from ((above + reader.line_num, [cell.strip() for cell in row]) for row in reader)
+                yield from ((lines_before_header + reader.line_num, [cell.strip() for cell in row]) for row in reader)
             except UnicodeDecodeError:
-                raise HistoryError(f"{fields.source}:{above + reader.line_num + 1}: not UTF-8 text") from None
+                raise HistoryError(
+                    f"{fields.source}:{lines_before_header + reader.line_num + 1}: not UTF-8 text"
+                ) from None
             except csv.Error as error:
-                raise HistoryError(f"{fields.source}:{above + reader.line_num}: malformed CSV: {error}") from None
+                raise HistoryError(
+                    f"{fields.source}:{lines_before_header + reader.line_num}: malformed CSV: {error}"
+                ) from None
             return
-    raise HistoryError(f"{fields.source}: no header such as process,f,key,value,start,end; {FORMS}")
+    raise HistoryError(f"{fields.source}: no header such as process,f,key,value,start,end; {REQUIRED_FIELDS_HINT}")
 
 
-def _key(cell: str) -> object:
-    """Return a key. As numbers, 1.1 and 1.10 would be one key, and so would the hashes 0e12 and 0e34."""
-    value = _value(cell)
+def _parse_key(cell: str) -> object:
+    """Parse a key, but not as a float: that would merge the keys 1.1 and 1.10, and the hashes 0e12 and 0e34."""
+    value = _parse_cell(cell)
     return cell if type(value) is float else value
 
 
-def _value(cell: str) -> object:
+def _parse_cell(cell: str) -> object:
     try:
         value = msgspec.json.decode(cell)
     except (msgspec.DecodeError, RecursionError):
-        return WORDS.get(cell.lower(), cell)
+        return LITERALS.get(cell.lower(), cell)
     return int(value) if type(value) is float and cell.endswith(".0") else value  # as pandas writes columns with gaps

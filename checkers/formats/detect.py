@@ -9,13 +9,13 @@ from splitbrain.checkers.history.operation import HistoryError
 Format = Literal["auto", "jsonl", "json", "edn", "history-txt", "jepsen-log", "csv"]
 FORMATS: tuple[Format, ...] = ("jsonl", "json", "csv", "edn", "history-txt", "jepsen-log")
 FORMAT_HINT = f"use --format {', '.join(FORMATS[:-1])} or {FORMATS[-1]}"
-LOOK_BYTES = 1 << 22  # of other text before the first operation in a log
-LOOK_LINES = 10  # in which a table has its header
+MAX_BYTES_BEFORE_OPERATION = 1 << 22  # how far to search a log for its first operation
+MAX_HEADER_LINE = 10  # the header of a CSV file must be among this many lines
 BRACKETS = b"[{ \t\r\n"
 JSON_MEMBER = rb'(?s)\{\s*(?:\}|"(?:[^"\\]|\\.)*+"\s*:\s*(?:["\[{\d-]|true|false|null|NaN|Infinity))'
-EDN = rb"[{(\[;^]|#[\w:_{^\"<#]"
-LOG_IN_JSON = (b'"message"', b'"logger_name"')
-SIGNATURES = {
+EDN_START = rb"[{(\[;^]|#[\w:_{^\"<#]"
+JSON_LOG_FIELDS = (b'"message"', b'"logger_name"')
+MAGIC_NUMBERS = {
     b"JEPSEN": "Jepsen's own test.jepsen; there is a history.edn or history.txt next to it",
     b"PAR1": "Parquet",
     b"PK\x03\x04": "a zip archive",
@@ -24,97 +24,97 @@ SIGNATURES = {
     b"7z\xbc\xaf": "a 7z archive",
     b"SQLite format 3": "an SQLite database",
     b"%PDF": "PDF",
-    b"\x89PNG": "a picture",
-    b"\x7fELF": "a program",
+    b"\x89PNG": "a PNG image",
+    b"\x7fELF": "an executable",
     b"Obj\x01": "Avro",
     b"ORC": "ORC",
     b"ARROW1": "Arrow",
-    b"\xff\xfe": "UTF-16 text, where UTF-8 is read",
-    b"\xfe\xff": "UTF-16 text, where UTF-8 is read",
+    b"\xff\xfe": "UTF-16 text, but only UTF-8 is supported",
+    b"\xfe\xff": "UTF-16 text, but only UTF-8 is supported",
 }
 
 
-def detect(lines: Iterator[bytes], source: str) -> tuple[Format, list[bytes]]:
-    """Return the format and the lines read to detect it. An empty file is an empty history of ours.
+def detect_format(lines: Iterator[bytes], source: str) -> tuple[Format, list[bytes]]:
+    """Return the format, and the lines that were consumed to detect it. An empty file counts as `jsonl`.
 
-    Raises HistoryError if the format is not known.
+    Raises HistoryError if the format is not recognized.
     """
-    begin = list(_up_to_text(lines))
-    start = begin[-1].lstrip() if begin else b""
+    consumed = list(_read_until_nonblank(lines))
+    start = consumed[-1].lstrip() if consumed else b""
     if not start.strip(BRACKETS):  # only brackets: the following lines decide
-        start += b"".join(_brackets(lines, begin))
-    line_number, known = len(begin), _known(start)
-    if known is not None:
-        return known, begin
-    if not any(start.startswith(one) for one in SIGNATURES) and b"\0" not in start:
-        left = LOOK_BYTES
-        while left > 0 and (line := next(lines, None)):
-            begin.append(line)
-            left -= len(line)
-            if _is_of_log(line):
-                return "jepsen-log", begin
-        from splitbrain.checkers.formats.csv_rows import delimiter_of
+        start += b"".join(_read_past_brackets(lines, consumed))
+    line_number, matched = len(consumed), _match_format(start)
+    if matched is not None:
+        return matched, consumed
+    if not any(start.startswith(magic) for magic in MAGIC_NUMBERS) and b"\0" not in start:
+        bytes_left = MAX_BYTES_BEFORE_OPERATION
+        while bytes_left > 0 and (line := next(lines, None)):
+            consumed.append(line)
+            bytes_left -= len(line)
+            if _is_log_line(line):
+                return "jepsen-log", consumed
+        from splitbrain.checkers.formats.csv_rows import detect_delimiter
 
-        if any(map(delimiter_of, begin[:LOOK_LINES])):
-            return "csv", begin
-    shown = start.rstrip()[:40].decode(errors="replace")
-    problem = f"{shown!r} is not the start of a known format{_likely(start)}"
+        if any(map(detect_delimiter, consumed[:MAX_HEADER_LINE])):
+            return "csv", consumed
+    excerpt = start.rstrip()[:40].decode(errors="replace")
+    problem = f"{excerpt!r} is not the start of a known format{_describe_file_type(start)}"
     raise HistoryError(f"{source}:{line_number}: {problem}; {FORMAT_HINT}")
 
 
-def _up_to_text(lines: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the lines up to the first that is not blank."""
+def _read_until_nonblank(lines: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield lines up to and including the first that is not blank."""
     for line in lines:
         yield line
         if not line.isspace():
             return
 
 
-def _brackets(lines: Iterator[bytes], begin: list[bytes]) -> Iterator[bytes]:
-    """Yield the lines up to the first that has more than brackets, and add them to `begin`."""
+def _read_past_brackets(lines: Iterator[bytes], consumed: list[bytes]) -> Iterator[bytes]:
+    """Yield lines up to and including the first that has more than brackets, and append them to `consumed`."""
     for line in lines:
-        begin.append(line)
+        consumed.append(line)
         yield line
         if line.strip(BRACKETS):
             return
 
 
-def _known(start: bytes) -> Format | None:
-    """Return the format of a file with that first line of text, or None."""
+def _match_format(start: bytes) -> Format | None:
+    """Return the format of a file that begins with `start`, or None if that does not determine it."""
     if not start:
         return "jsonl"
-    if _is_of_log(start):
+    if _is_log_line(start):
         return "jepsen-log"
     if start.startswith(b"{") and re.match(JSON_MEMBER, start):
         return "json" if start.split(b"\n", 1)[0].strip() == b"{" else "jsonl"
     if start.startswith(b"[") and re.match(JSON_MEMBER, start[1:].lstrip()):
         return "json"
     from splitbrain.checkers.formats.jepsen_lines import OPERATION
-    from splitbrain.checkers.formats.jepsen_log import HEAD
+    from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
 
     if re.match(OPERATION, start[:200].decode(errors="replace")):
         return "history-txt"
-    if re.match(HEAD, start[:200].decode(errors="replace")):
+    if re.match(LOG_PREFIX, start[:200].decode(errors="replace")):
         return "jepsen-log"
-    return "edn" if re.match(EDN, start) else None
+    return "edn" if re.match(EDN_START, start) else None
 
 
-def _is_of_log(line: bytes) -> bool:
-    """Return whether the line is an operation in a log, or belongs to a log in JSON."""
+def _is_log_line(line: bytes) -> bool:
+    """Return whether the line is an operation in a Jepsen log, or any entry of a JSON log."""
     if line.startswith(b"{"):
-        return all(name in line for name in LOG_IN_JSON)
+        return all(name in line for name in JSON_LOG_FIELDS)
     from splitbrain.checkers.formats.jepsen_lines import OPERATION
-    from splitbrain.checkers.formats.jepsen_log import HEAD
+    from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
 
     text = line[:400].decode(errors="replace")
-    head = re.match(HEAD, text)
+    head = re.match(LOG_PREFIX, text)
     return head is not None and re.match(OPERATION, text[head.end() :]) is not None
 
 
-def _likely(start: bytes) -> str:
-    """Return what the file looks like, as part of a message."""
-    for signature, name in SIGNATURES.items():
-        if start.startswith(signature):
+def _describe_file_type(start: bytes) -> str:
+    """Return a clause such as "; it looks like XML" for the error about an unsupported file, or ""."""
+    for magic, name in MAGIC_NUMBERS.items():
+        if start.startswith(magic):
             return f"; it looks like {name}"
     line = start.splitlines()[0] if start.splitlines() else b""
     lower = start[:200].lower()
@@ -135,7 +135,7 @@ def _likely(start: bytes) -> str:
     return ""
 
 
-def _is_binary(begin: bytes) -> bool:
-    """Return whether much of it is not text."""
-    odd = sum(byte < 32 and byte not in b"\t\n\r\x1b" for byte in begin)
-    return odd * 10 > len(begin)
+def _is_binary(data: bytes) -> bool:
+    """Return whether more than a tenth of the bytes are control characters."""
+    control_bytes = sum(byte < 32 and byte not in b"\t\n\r\x1b" for byte in data)
+    return control_bytes * 10 > len(data)

@@ -13,9 +13,9 @@ import msgspec
 ESCAPE = r"(?s)\\(u[0-9a-fA-F]{4}|[0-7]{1,3}|.)"
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\"}
 CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r", "backspace": "\b", "formfeed": "\f"}
-CODED = r"u([0-9a-fA-F]{4})|o([0-7]{1,3})"
-WORDS: dict[str, object] = {"nil": None, "true": True, "false": False}
-NUMBER = r"(?a)[+-]?\d"
+CHARACTER_CODE = r"u([0-9a-fA-F]{4})|o([0-7]{1,3})"
+LITERALS: dict[str, object] = {"nil": None, "true": True, "false": False}
+NUMBER_START = r"(?a)[+-]?\d"
 INTEGER = (
     r"(?a)([+-]?)(?:0[xX](?P<x>[0-9a-fA-F]+)|(?P<radix>[1-9]\d?)[rR](?P<digits>[0-9A-Za-z]+)|0(?P<o>[0-7]+)"
     r"|(?P<d>0|[1-9]\d*))N?"
@@ -23,16 +23,16 @@ INTEGER = (
 FLOAT = r"(?a)([+-]?\d+(?:\.\d*)?(?:[eE][+-]?\d+)?)(M?)"
 RATIO = r"(?a)([+-]?\d+)/(\d+)"
 SYMBOLIC: dict[str, str] = {"##Inf": "inf", "##-Inf": "-inf"}
-MOST_DIGITS = 2500  # of a number; Python shows none of more than 4,300 decimal ones
-LARGEST_OCTAL = 0o377
+MAX_DIGITS = 2500  # per number; Python refuses to print integers of more than 4,300 decimal digits
+MAX_OCTAL = 0o377
 
 
 class EdnError(ValueError):
-    """Malformed EDN. The message is one line, without the place."""
+    """Malformed EDN. The message is one line, without the file and line number."""
 
 
 class Word(msgspec.Struct, frozen=True):
-    """A keyword, symbol, character or regular expression, or a tagged atom, as it is spelled. Equals no string."""
+    """A keyword, symbol, character, regular expression or tagged atom, as spelled. It never equals a string."""
 
     text: str
 
@@ -63,12 +63,12 @@ class Number(msgspec.Struct, frozen=True):
 
 
 @lru_cache(maxsize=1 << 12)
-def atom(word: str) -> object:
+def parse_atom(word: str) -> object:
     """Return the value of a token without brackets or quotes. Raises EdnError."""
-    if word in WORDS:
-        return WORDS[word]
-    if re.match(NUMBER, word):
-        return _number(word)
+    if word in LITERALS:
+        return LITERALS[word]
+    if re.match(NUMBER_START, word):
+        return _parse_number(word)
     if word.startswith("##"):
         if word in SYMBOLIC:
             return Float(SYMBOLIC[word])
@@ -79,34 +79,34 @@ def atom(word: str) -> object:
     return Word(word)
 
 
-def _number(word: str) -> object:
-    if len(word) > MOST_DIGITS:
-        raise EdnError(f"a number of {len(word)} digits, which is too many")
-    whole = re.fullmatch(INTEGER, word)
-    if whole:
-        return _integer(word, whole)
-    broken, ratio = re.fullmatch(FLOAT, word), re.fullmatch(RATIO, word)
-    if broken and not (word.lstrip("+-").isdecimal()):  # 08 is neither octal nor decimal
-        return _float(*broken.groups())
+def _parse_number(word: str) -> object:
+    if len(word) > MAX_DIGITS:
+        raise EdnError(f"a number of {len(word)} digits; the limit is {MAX_DIGITS}")
+    integer = re.fullmatch(INTEGER, word)
+    if integer:
+        return _parse_integer(word, integer)
+    floating, ratio = re.fullmatch(FLOAT, word), re.fullmatch(RATIO, word)
+    if floating and not (word.lstrip("+-").isdecimal()):  # 08 is neither octal nor decimal
+        return _parse_float(*floating.groups())
     if ratio and int(ratio[2]):
-        found = Fraction(int(ratio[1]), int(ratio[2]))
-        return found.numerator if found.denominator == 1 else Number("", found)
+        fraction = Fraction(int(ratio[1]), int(ratio[2]))
+        return fraction.numerator if fraction.denominator == 1 else Number("", fraction)
     raise EdnError(f"{word!r} is not a number")
 
 
-def _integer(word: str, found: re.Match[str]) -> int:
-    digits, base = found["d"], 10
-    for name, its in (("x", 16), ("o", 8), ("digits", int(found["radix"] or 0))):
-        if found[name] is not None:
-            digits, base = found[name], its
+def _parse_integer(word: str, match: re.Match[str]) -> int:
+    digits, base = match["d"], 10
+    for name, group_base in (("x", 16), ("o", 8), ("digits", int(match["radix"] or 0))):
+        if match[name] is not None:
+            digits, base = match[name], group_base
     try:
-        return int(found[1] + digits, base)
+        return int(match[1] + digits, base)
     except ValueError:
         raise EdnError(f"{word!r} is not a number") from None
 
 
-def _float(digits: str, exact: str) -> object:
-    if not exact:
+def _parse_float(digits: str, decimal_suffix: str) -> object:
+    if not decimal_suffix:
         return Float(digits)
     try:
         return Number("M", Decimal(digits))
@@ -114,37 +114,37 @@ def _float(digits: str, exact: str) -> object:
         raise EdnError(f"{digits}M is out of range") from None
 
 
-def character(token: str) -> Word:
-    """The character, spelled by itself however it was spelled. Raises EdnError."""
+def parse_character(token: str) -> Word:
+    """Parse a character literal into its canonical spelling: a backslash and the character. Raises EdnError."""
     name = token[1:]
-    coded = re.fullmatch(CODED, name)
+    coded = re.fullmatch(CHARACTER_CODE, name)
     if name in CHARACTERS:
         name = CHARACTERS[name]
     elif coded:
         code = int(coded[1], 16) if coded[1] else int(coded[2], 8)
-        if 0xD800 <= code <= 0xDFFF or (coded[2] and code > LARGEST_OCTAL):
-            raise EdnError(f"{token} is no character")
+        if 0xD800 <= code <= 0xDFFF or (coded[2] and code > MAX_OCTAL):
+            raise EdnError(f"{token} is not a character")
         name = chr(code)
     if len(name) != 1:
-        raise EdnError(f"{token} is no character")
+        raise EdnError(f"{token} is not a character")
     return Word(f"\\{name}")
 
 
-def text(quoted: str) -> str:
-    """The text between the quotes. Raises EdnError."""
-    found = quoted[1:-1]
-    if "\\" not in found:
-        return found
-    # Java's texts are UTF-16, so two escapes may be one character
-    return re.sub(ESCAPE, _escaped, found).encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
+def parse_string(quoted: str) -> str:
+    """Parse a quoted string and decode its escapes. Raises EdnError."""
+    content = quoted[1:-1]
+    if "\\" not in content:
+        return content
+    # Java strings are UTF-16, so two escapes may form one surrogate pair.
+    return re.sub(ESCAPE, _decode_escape, content).encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
 
 
-def _escaped(found: re.Match[str]) -> str:
-    escape = found[1]
+def _decode_escape(match: re.Match[str]) -> str:
+    escape = match[1]
     if escape in ESCAPES:
         return ESCAPES[escape]
     if len(escape) == 5:
         return chr(int(escape[1:], 16))
-    if escape[0] in "01234567" and int(escape, 8) <= LARGEST_OCTAL:
+    if escape[0] in "01234567" and int(escape, 8) <= MAX_OCTAL:
         return chr(int(escape, 8))
-    raise EdnError(f"a text with the unknown escape \\{escape}")
+    raise EdnError(f"a string with the unknown escape \\{escape}")

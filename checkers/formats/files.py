@@ -26,71 +26,71 @@ if TYPE_CHECKING:
 
 STANDARD_INPUT = "-"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
-GZIP, ZSTD = b"\x1f", b"\x28\xb5\x2f\xfd"  # no text begins with byte 1F
-BLOCK = 1 << 18
-UNPACKED_FREELY = 1 << 24  # bytes that any compressed file may unpack to, since small files compress well
-ZSTD_PIECE, ZSTD_WINDOW = 256, 1 << 27  # bytes
-NAMES = ("history.jsonl", "history.edn", "history.txt", "jepsen.log", "history.json")
-PACKED = ("", ".gz", ".zst")
-JEPSEN = "test.jepsen"
-NO_ZSTD = "compressed by zstd: install the module zstandard, or decompress the file first"
+GZIP_MAGIC, ZSTD_MAGIC = b"\x1f", b"\x28\xb5\x2f\xfd"  # no text begins with byte 1F
+BLOCK_BYTES = 1 << 18
+RATIO_EXEMPT_BYTES = 1 << 24  # the ratio limit applies only above this size: small files compress well
+ZSTD_CHUNK, ZSTD_WINDOW = 256, 1 << 27  # bytes
+HISTORY_FILE_NAMES = ("history.jsonl", "history.edn", "history.txt", "jepsen.log", "history.json")
+COMPRESSION_SUFFIXES = ("", ".gz", ".zst")
+JEPSEN_TEST_FILE = "test.jepsen"
+ZSTD_NOT_INSTALLED = "compressed by zstd: install the module zstandard, or decompress the file first"
 
 
-class Lines(io.BufferedReader):
+class LineReader(io.BufferedReader):
     """The content of a history file. Iteration yields its lines, none longer than the limit."""
 
     def __init__(self, raw: io.RawIOBase, source: str, limits: FileLimits, meter: Meter) -> None:
-        super().__init__(raw, BLOCK)
-        self._source, self._limits, self._meter, self._number = source, limits, meter, 0
+        super().__init__(raw, BLOCK_BYTES)
+        self._source, self._limits, self._meter, self._lines_read = source, limits, meter, 0
 
     def __next__(self) -> bytes:
-        line = self.readline(self._most + 1)
+        line = self.readline(self._max_line_bytes + 1)
         if not line:
             raise StopIteration
-        self._require(len(line))
-        self._number += 1
+        self._check_line_length(len(line))
+        self._lines_read += 1
         return line
 
-    def _require_each(self, block: bytes) -> None:
+    def _check_line_lengths(self, block: bytes) -> None:
         for number, line in enumerate(block.splitlines(keepends=True)):
-            self._require(len(line), number)
+            self._check_line_length(len(line), number)
 
     @property
-    def _most(self) -> int:
-        left = self._meter.bytes_left
-        return self._limits.line_bytes if left is None else min(left, self._limits.line_bytes)
+    def _max_line_bytes(self) -> int:
+        bytes_left = self._meter.bytes_left
+        return self._limits.line_bytes if bytes_left is None else min(bytes_left, self._limits.line_bytes)
 
-    def _require(self, size: int, lines: int = 0) -> None:
-        """Raise if a line, `lines` after the last one read, has too many bytes."""
-        where = f"{self._source}:{self._number + lines + 1}:"
+    def _check_line_length(self, size: int, offset: int = 0) -> None:
+        """Raise if `size` exceeds the line limit or the memory budget. `offset` is 0 for the next line of the file."""
+        where = f"{self._source}:{self._lines_read + offset + 1}:"
         if size > self._limits.line_bytes:
             raise HistoryError(f"{where} {too_long_message(self._limits)}")
-        if size > self._most:
+        if size > self._max_line_bytes:
             self._meter.spend(0, size)
             raise BudgetExceededError(f"{where} {self._meter.exhausted} while this line was read")
 
-    def blocks(self) -> Iterator[bytes]:
+    def read_blocks(self) -> Iterator[bytes]:
         """Yield the rest in blocks of whole lines. The last line may be incomplete."""
         rest: list[bytes] = []
-        held = 0
-        while block := self.read1(BLOCK):
+        rest_bytes = 0
+        while block := self.read1(BLOCK_BYTES):
             cut = block.rfind(b"\n") + 1
             if not cut:
                 rest.append(block)
-                held += len(block)
+                rest_bytes += len(block)
             else:
-                whole = b"".join([*rest, block[:cut]])
-                if len(whole) > self._most:
-                    self._require_each(whole)
-                yield whole
-                self._number += line_count(whole)
-                rest, held = [block[cut:]], len(block) - cut
-            self._require(held)
-        if held:
+                complete_lines = b"".join([*rest, block[:cut]])
+                if len(complete_lines) > self._max_line_bytes:
+                    self._check_line_lengths(complete_lines)
+                yield complete_lines
+                self._lines_read += count_lines(complete_lines)
+                rest, rest_bytes = [block[cut:]], len(block) - cut
+            self._check_line_length(rest_bytes)
+        if rest_bytes:
             yield b"".join(rest)
 
 
-def line_count(block: bytes) -> int:
+def count_lines(block: bytes) -> int:
     """Return the number of line breaks. `replace` finds them with memchr, several times as fast as `count`."""
     return len(block) - len(block.replace(b"\n", b""))
 
@@ -98,35 +98,35 @@ def line_count(block: bytes) -> int:
 @contextmanager
 def open_binary(
     path: Path | str, *, limits: FileLimits = DEFAULT_LIMITS, meter: Meter | None = None
-) -> Iterator[Lines]:
+) -> Iterator[LineReader]:
     """Open the file for reading bytes, decompressed and without a byte order mark.
 
     Malformed content raises HistoryError when it is reached, and BudgetExceededError once the meter's time is over.
     """
     source, meter = str(path), meter or Meter(Budget())
     with _PipeReader(path, source, meter) as raw:
-        packed = io.BufferedReader(raw, BLOCK)
-        begin = packed.peek(1)[:1]
+        buffered = io.BufferedReader(raw, BLOCK_BYTES)
+        first_byte = buffered.peek(1)[:1]
         content: io.RawIOBase
-        if begin == GZIP:
-            content = _Decompressor(packed, source, limits, _gzip())
-        elif begin == ZSTD[:1] and packed.peek(len(ZSTD))[: len(ZSTD)] == ZSTD:
-            content = _Decompressor(packed, source, limits, _zstd(source))
+        if first_byte == GZIP_MAGIC:
+            content = _Decompressor(buffered, source, limits, _create_gzip_codec())
+        elif first_byte == ZSTD_MAGIC[:1] and buffered.peek(len(ZSTD_MAGIC))[: len(ZSTD_MAGIC)] == ZSTD_MAGIC:
+            content = _Decompressor(buffered, source, limits, _create_zstd_codec(source))
         else:
-            content = _Remainder(packed)
-        lines = Lines(content, source, limits, meter)
+            content = _Uncompressed(buffered)
+        lines = LineReader(content, source, limits, meter)
         if lines.peek(len(BYTE_ORDER_MARK))[: len(BYTE_ORDER_MARK)] == BYTE_ORDER_MARK:
             lines.read(len(BYTE_ORDER_MARK))
         yield lines
 
 
 class _PipeReader(io.RawIOBase):
-    """The bytes as they are in the file. Waits for a pipe only as long as there is time."""
+    """Reads the raw bytes of a file or pipe. It waits for a pipe only until the time budget runs out."""
 
     def __init__(self, path: Path | str, source: str, meter: Meter) -> None:
-        given = source == STANDARD_INPUT
-        self._file = io.FileIO(0 if given else str(path), closefd=not given)
-        self._source, self._meter, self._taken = source, meter, 0
+        is_stdin = source == STANDARD_INPUT
+        self._file = io.FileIO(0 if is_stdin else str(path), closefd=not is_stdin)
+        self._source, self._meter, self._bytes_read = source, meter, 0
         # On Windows, `select` accepts only sockets.
         self._may_wait = sys.platform != "win32" and not stat.S_ISREG(os.fstat(self._file.fileno()).st_mode)
 
@@ -134,14 +134,14 @@ class _PipeReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: "WriteableBuffer") -> int:
-        left = self._meter.seconds_left
-        ready = not self._may_wait or left is None or select.select([self._file], [], [], left)[0]
+        seconds_left = self._meter.seconds_left
+        ready = not self._may_wait or seconds_left is None or select.select([self._file], [], [], seconds_left)[0]
         if not (ready and self._meter.read_clock()):
             self._meter.read_clock()
-            why = self._meter.exhausted or "the time budget is spent"
-            raise BudgetExceededError(f"{why} while {self._source} was read, after {self._taken:,} bytes")
+            reason = self._meter.exhausted or "the time budget is spent"
+            raise BudgetExceededError(f"{reason} while {self._source} was read, after {self._bytes_read:,} bytes")
         count = self._file.readinto(buffer) or 0
-        self._taken += count
+        self._bytes_read += count
         return count
 
     def close(self) -> None:
@@ -150,8 +150,8 @@ class _PipeReader(io.RawIOBase):
         super().close()
 
 
-class _Remainder(io.RawIOBase):
-    """What a buffered reader has not returned yet."""
+class _Uncompressed(io.RawIOBase):
+    """Exposes the unread bytes of a buffered reader as a raw stream."""
 
     def __init__(self, reader: "io.BufferedReader[Any]") -> None:
         self._reader = reader
@@ -163,98 +163,105 @@ class _Remainder(io.RawIOBase):
         return self._reader.readinto1(buffer)
 
 
-class _Compression(NamedTuple):
-    """A compression: its name, how many bytes are decompressed at once, how to begin a member, and its error."""
+class _Codec(NamedTuple):
+    """A compression format. Each member of a file gets a new decompressor, which is fed `chunk_bytes` at a time."""
 
     name: str
-    piece: int
-    member: Callable[[], Any]
-    unpacked: Callable[[Any, bytes], bytes]
+    chunk_bytes: int
+    create_decompressor: Callable[[], Any]
+    decompress: Callable[[Any, bytes], bytes]
     error: type[Exception]
 
 
-def _gzip() -> _Compression:
-    """Return how zlib decompresses: at most one block at once, whatever its ratio."""
+def _create_gzip_codec() -> _Codec:
+    """Return the gzip codec. It produces at most one block per call, whatever the compression ratio."""
     member = partial(zlib.decompressobj, wbits=31)
-    return _Compression("gzip", BLOCK, member, lambda made, data: made.decompress(data, BLOCK), zlib.error)
+    return _Codec(
+        "gzip", BLOCK_BYTES, member, lambda decompressor, data: decompressor.decompress(data, BLOCK_BYTES), zlib.error
+    )
 
 
-def _zstd(source: str) -> _Compression:
-    """Return how zstandard decompresses. It has no limit on the output, so that it gets little input at once."""
+def _create_zstd_codec(source: str) -> _Codec:
+    """Return the zstd codec. zstandard cannot limit its output, so it is fed small chunks. Raises HistoryError."""
     try:
         zstandard = import_module("zstandard")
     except ImportError:
-        raise HistoryError(f"{source}: {NO_ZSTD}") from None
+        raise HistoryError(f"{source}: {ZSTD_NOT_INSTALLED}") from None
     member = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW).decompressobj
-    return _Compression("zstd", ZSTD_PIECE, member, lambda made, data: made.decompress(data), zstandard.ZstdError)
+    return _Codec(
+        "zstd", ZSTD_CHUNK, member, lambda decompressor, data: decompressor.decompress(data), zstandard.ZstdError
+    )
 
 
 class _Decompressor(io.RawIOBase):
-    """The content of a compressed file, member by member. Refuses disproportionate content before it is produced."""
+    """Decompresses a file member by member. Raises HistoryError as soon as the compression ratio exceeds its limit."""
 
-    def __init__(self, file: "io.BufferedReader[Any]", source: str, limits: FileLimits, packed: _Compression) -> None:
-        self._file, self._source, self._limits, self._packed = file, source, limits, packed
+    def __init__(self, file: "io.BufferedReader[Any]", source: str, limits: FileLimits, codec: _Codec) -> None:
+        self._file, self._source, self._limits, self._codec = file, source, limits, codec
         self._member: Any = None
-        self._left = b""  # compressed bytes that are still to be decompressed
-        self._ready = b""
-        self._taken = self._given = 0
+        self._input = b""  # compressed bytes that are still to be decompressed
+        self._output = b""
+        self._taken = self._bytes_produced = 0
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: "WriteableBuffer") -> int:
         target = memoryview(buffer).cast("B")
-        while not self._ready:
-            if not self._unpack():
+        while not self._output:
+            if not self._decompress_chunk():
                 return 0
-        count = min(len(target), len(self._ready))
-        target[:count], self._ready = self._ready[:count], self._ready[count:]
+        count = min(len(target), len(self._output))
+        target[:count], self._output = self._output[:count], self._output[count:]
         return count
 
-    def _unpack(self) -> bool:
-        """Decompress a little more. Return false at the end."""
-        if self._member is None and self._given:
-            self._left = self._left.lstrip(b"\0")  # padding between members
-        if not self._left:
-            self._left = self._file.read1(BLOCK)
-            if not self._left and self._member is not None:
-                raise self._broken("it is cut off")
-            return bool(self._left)
+    def _decompress_chunk(self) -> bool:
+        """Read or decompress the next chunk. Return False at the end of the file."""
+        if self._member is None and self._bytes_produced:
+            self._input = self._input.lstrip(b"\0")  # padding between members
+        if not self._input:
+            self._input = self._file.read1(BLOCK_BYTES)
+            if not self._input and self._member is not None:
+                raise self._corruption_error("it is cut off")
+            return bool(self._input)
         if self._member is None:
-            self._member = self._packed.member()
-        piece, rest = self._left[: self._packed.piece], self._left[self._packed.piece :]
+            self._member = self._codec.create_decompressor()
+        chunk, rest = self._input[: self._codec.chunk_bytes], self._input[self._codec.chunk_bytes :]
         try:
-            self._ready = self._packed.unpacked(self._member, piece)
-        except self._packed.error as error:
-            raise self._broken(str(error)) from None
+            self._output = self._codec.decompress(self._member, chunk)
+        except self._codec.error as error:
+            raise self._corruption_error(str(error)) from None
         unread = self._member.unused_data or self._member.unconsumed_tail
-        self._left = unread + rest
-        self._taken += len(piece) - len(unread)
-        self._given += len(self._ready)
+        self._input = unread + rest
+        self._taken += len(chunk) - len(unread)
+        self._bytes_produced += len(self._output)
         if self._member.eof:
             self._member = None
-        if self._given > UNPACKED_FREELY and self._given > self._limits.ratio * self._taken:
-            times = f"it unpacks to more than {self._limits.ratio:,} times its size"
-            raise HistoryError(f"{self._source}: {times}; decompress it first, or raise the limit (--max-ratio)")
+        if self._bytes_produced > RATIO_EXEMPT_BYTES and self._bytes_produced > self._limits.ratio * self._taken:
+            problem = f"it unpacks to more than {self._limits.ratio:,} times its size"
+            raise HistoryError(f"{self._source}: {problem}; decompress it first, or raise the limit (--max-ratio)")
         return True
 
-    def _broken(self, why: str) -> HistoryError:
-        name = self._packed.name
-        return HistoryError(f"{self._source}: broken {name}: {why}; {name} -t should say the same; copy the file again")
+    def _corruption_error(self, reason: str) -> HistoryError:
+        name = self._codec.name
+        return HistoryError(f"{self._source}: broken {name}: {reason}; verify with {name} -t, and copy the file again")
 
 
-def history_in(path: Path | str) -> Path | str:
-    """Return the history file of a directory: the first of `NAMES` that is not empty. Return any other path as it is.
+def resolve_history_path(path: Path | str) -> Path | str:
+    """Return the history file in a directory, or any other path unchanged.
 
-    Raises HistoryError for a directory without one.
+    The first non-empty file of `HISTORY_FILE_NAMES` is preferred. Raises HistoryError if the directory has none of
+    them.
     """
     if not isinstance(path, Path):
-        return path if path == "-" else history_in(Path(path))
+        return path if path == "-" else resolve_history_path(Path(path))
     if not path.is_dir():
         return path
-    found = [one for name in NAMES for packed in PACKED if (one := path / f"{name}{packed}").is_file()]
-    if found:
-        return next((one for one in found if one.stat().st_size), found[0])
-    if (path / JEPSEN).is_file():
-        raise HistoryError(f"{path}: only {JEPSEN}, which is not supported; expected history.edn or history.txt")
-    raise HistoryError(f"{path}: no history in this directory; expected one of {', '.join(NAMES)}")
+    candidates = (path / f"{name}{suffix}" for name in HISTORY_FILE_NAMES for suffix in COMPRESSION_SUFFIXES)
+    if files := [file for file in candidates if file.is_file()]:
+        return next((file for file in files if file.stat().st_size), files[0])
+    if (path / JEPSEN_TEST_FILE).is_file():
+        raise HistoryError(
+            f"{path}: only {JEPSEN_TEST_FILE}, which is not supported; expected history.edn or history.txt"
+        )
+    raise HistoryError(f"{path}: no history in this directory; expected one of {', '.join(HISTORY_FILE_NAMES)}")

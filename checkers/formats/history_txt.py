@@ -10,60 +10,62 @@ from collections.abc import Iterable, Iterator
 from msgspec import UNSET
 
 from splitbrain.checkers.formats.jepsen_lines import (
-    LOOKS_LIKE_ONE,
+    LOOKS_LIKE_OPERATION,
     OPERATION,
-    CutOffError,
     OperationLines,
-    Operations,
-    shown,
+    OperationParser,
+    TruncatedLineError,
+    format_excerpt,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
-FORM = "0\\t:invoke\\t:read\\tnil"
+EXAMPLE_LINE = "0\\t:invoke\\t:read\\tnil"
 
 
-def events(
+def parse_events(
     lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
-    operations = Operations(source, limits)
+    parser = OperationParser(source, limits)
     record: OperationLines | None = None
-    whole = True
+    has_newline = True
     for number, raw in enumerate(lines, 1):
         try:
             text = raw.decode()
         except UnicodeDecodeError:
             raise HistoryError(f"{source}:{number}: not UTF-8 text") from None
-        whole = text.endswith("\n")
+        has_newline = text.endswith("\n")
         text = text.rstrip("\r\n")
         if re.match(OPERATION, text):
             if record:
-                yield record.first[0], _event(operations, record, source)
+                yield record.first[0], _parse_operation(parser, record, source)
             record = OperationLines(number, text)
-        elif record and not re.match(LOOKS_LIKE_ONE, text):
+        elif record and not re.match(LOOKS_LIKE_OPERATION, text):
             record.add(number, text, limits)
         elif text.strip():
-            raise _none(source, number, text)
+            raise _not_an_operation_error(source, number, text)
     if not record:
         return
     try:
-        yield record.first[0], _event(operations, record, source, cut=not whole)
-    except CutOffError:
+        yield record.first[0], _parse_operation(parser, record, source, is_truncated=not has_newline)
+    except TruncatedLineError:
         if truncated_tail == "error":
             raise
 
 
-def _event(operations: Operations, record: OperationLines, source: str, *, cut: bool = False) -> Event:
-    """Return the event. Only errors and values of the nemesis may have more lines than the value takes."""
-    event = operations.event(record, cut=cut)
+def _parse_operation(
+    parser: OperationParser, record: OperationLines, source: str, *, is_truncated: bool = False
+) -> Event:
+    """Parse an operation. Raises HistoryError if lines remain that belong to neither its value nor an error."""
+    event = parser.parse(record, is_truncated=is_truncated)
     if event.type in ("invoke", "ok") and event.error is UNSET:
-        while left := operations.left():
-            if left[1].strip():
-                raise _none(source, *left)
+        while unused := parser.next_unused_line():
+            if unused[1].strip():
+                raise _not_an_operation_error(source, *unused)
     return event
 
 
-def _none(source: str, line: int, text: str) -> HistoryError:
-    return HistoryError(f"{source}:{line}: {shown(text)} is not an operation such as `{FORM}`")
+def _not_an_operation_error(source: str, line: int, text: str) -> HistoryError:
+    return HistoryError(f"{source}:{line}: {format_excerpt(text)} is not an operation such as `{EXAMPLE_LINE}`")

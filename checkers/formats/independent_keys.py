@@ -18,86 +18,96 @@ from splitbrain.checkers.formats.jsonl import Batch
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 
 Keyed = Literal["auto", "yes", "no"]
-Numbered = Iterator[tuple[int, Event]]
-LOOK = 1000  # invocations that decide what values are
+NumberedEvents = Iterator[tuple[int, Event]]
+SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
 NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
-STEPS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
+STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
 KEYED_HINT = "use --keyed yes or --keyed no"
 
 
 class KeyEvidence(Enum):
     """What the value of an invocation says about keys."""
 
-    WHOLE = auto()  # it is not a [key value]
-    KEYED = auto()  # it is one
-    LIKELY = auto()  # it is one, unless a register holds values of different types
-    FILLED = auto()  # an argument where none is expected
-    NAMED = auto()  # [key], or an argument
-    NOTHING = auto()
+    UNKEYED = auto()  # not a [key value]
+    KEYED = auto()  # certainly a [key value]
+    LIKELY_KEYED = auto()  # a [key value], unless a register holds values of different types
+    UNEXPECTED_ARGUMENT = auto()  # a pair whose second element should be nil, but is not
+    KEY_OR_ARGUMENT = auto()  # [key], or a one-element argument
+    INCONCLUSIVE = auto()
 
 
-def is_keyed(first: Iterable[tuple[int, Event]], source: str) -> bool:
+def is_keyed(sample: Iterable[tuple[int, Event]], source: str) -> bool:
     """Return whether the values of these events are [key value]. Raises HistoryError if that is ambiguous."""
-    found: dict[KeyEvidence, tuple[int, Event]] = {}
-    asked: dict[Process, tuple[int, Event]] = {}
-    for line, event in first:
+    evidence: dict[KeyEvidence, tuple[int, Event]] = {}
+    invocations: dict[Process, tuple[int, Event]] = {}
+    for line, event in sample:
         if event.type == "invoke":
-            found.setdefault(_key_evidence(event), (line, event))
-            asked[event.process] = line, event
-        elif event.type == "ok" and event.process in asked and _answers(asked[event.process][1], event):
-            found.setdefault(KeyEvidence.KEYED, asked[event.process])
-    return _concluded(found, source)
+            evidence.setdefault(_classify_invocation(event), (line, event))
+            invocations[event.process] = line, event
+        elif (
+            event.type == "ok"
+            and event.process in invocations
+            and _is_keyed_reply(invocations[event.process][1], event)
+        ):
+            evidence.setdefault(KeyEvidence.KEYED, invocations[event.process])
+    return _decide_from_evidence(evidence, source)
 
 
-def _concluded(found: dict[KeyEvidence, tuple[int, Event]], source: str) -> bool:
-    """Return the same, given the first event that shows each thing."""
-    if (KeyEvidence.WHOLE in found or KeyEvidence.NAMED in found) and KeyEvidence.KEYED not in found:
+def _decide_from_evidence(evidence: dict[KeyEvidence, tuple[int, Event]], source: str) -> bool:
+    """Return whether values are keyed, given the first event of each kind of evidence. Raises HistoryError."""
+    if (
+        KeyEvidence.UNKEYED in evidence or KeyEvidence.KEY_OR_ARGUMENT in evidence
+    ) and KeyEvidence.KEYED not in evidence:
         return False
-    if KeyEvidence.WHOLE in found:
-        line, event = found[KeyEvidence.WHOLE]
-        raise HistoryError(f"{source}:{line}: {_shown(event)} has no key, but others seem to; {KEYED_HINT}")
-    if KeyEvidence.FILLED not in found and (KeyEvidence.KEYED in found or KeyEvidence.LIKELY in found):
+    if KeyEvidence.UNKEYED in evidence:
+        line, event = evidence[KeyEvidence.UNKEYED]
+        raise HistoryError(f"{source}:{line}: {_describe_event(event)} has no key, but others seem to; {KEYED_HINT}")
+    if KeyEvidence.UNEXPECTED_ARGUMENT not in evidence and (
+        KeyEvidence.KEYED in evidence or KeyEvidence.LIKELY_KEYED in evidence
+    ):
         return True
-    for doubtful in (KeyEvidence.FILLED, KeyEvidence.NOTHING):
-        if doubtful in found:
-            line, event = found[doubtful]
-            raise HistoryError(f"{source}:{line}: {_shown(event)} may be [key value] or one value; {KEYED_HINT}")
+    for ambiguous in (KeyEvidence.UNEXPECTED_ARGUMENT, KeyEvidence.INCONCLUSIVE):
+        if ambiguous in evidence:
+            line, event = evidence[ambiguous]
+            raise HistoryError(
+                f"{source}:{line}: {_describe_event(event)} may be [key value] or one value; {KEYED_HINT}"
+            )
     return False
 
 
-def split(events: Numbered, source: str, keyed: Keyed) -> tuple[bool, Numbered]:
-    """Return whether values are split, and the events with their keys.
+def split_keys(events: NumberedEvents, source: str, keyed: Keyed) -> tuple[bool, NumberedEvents]:
+    """Return whether values are [key value] pairs, and the events with any keys moved to their `key` field.
 
-    With "auto", the first `LOOK` invocations decide, and a later one that contradicts them raises HistoryError. Events
-    of the nemesis are dropped.
+    With "auto", the first `SAMPLE_INVOCATIONS` invocations decide, and a later one that contradicts them raises
+    HistoryError. Nemesis events are dropped, except with "no".
     """
     if keyed == "no":
         return False, events
     events = (pair for pair in events if pair[1].process != NEMESIS)
     if keyed == "yes":
-        return True, _apart(events, source, sure=True)
-    first, everything = peek(events)
-    if not is_keyed(first, source):
-        return False, _whole(everything, source)
-    return True, _apart(everything, source, sure=False)
+        return True, _extract_keys(events, source, is_forced=True)
+    sample, all_events = peek_sample(events)
+    if not is_keyed(sample, source):
+        return False, _require_unkeyed(all_events, source)
+    return True, _extract_keys(all_events, source, is_forced=False)
 
 
-def peek(events: Numbered) -> tuple[list[tuple[int, Event]], Numbered]:
-    """Return the events of clients up to invocation number `LOOK`, and all events."""
-    first = list(_up_to_invocations(events, LOOK))
-    return [pair for pair in first if pair[1].process != NEMESIS], chain(first, events)
+def peek_sample(events: NumberedEvents) -> tuple[list[tuple[int, Event]], NumberedEvents]:
+    """Return the client events up to invocation number `SAMPLE_INVOCATIONS`, and an iterator over all events."""
+    sample = list(_take_invocations(events, SAMPLE_INVOCATIONS))
+    return [pair for pair in sample if pair[1].process != NEMESIS], chain(sample, events)
 
 
-def whole_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
-    """Yield the batches as they are. Raises HistoryError for an event that certainly has a key."""
+def require_unkeyed_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
+    """Yield the batches unchanged. Raises HistoryError for an event whose value is certainly a [key value]."""
     for numbers, events in batches:
         if list in {type(event.value) for event in events if event.key is None}:
-            for _ in _whole(zip(numbers, events, strict=True), source):
+            for _ in _require_unkeyed(zip(numbers, events, strict=True), source):
                 pass
         yield numbers, events
 
 
-def _up_to_invocations(events: Numbered, count: int) -> Numbered:
+def _take_invocations(events: NumberedEvents, count: int) -> NumberedEvents:
     for pair in events:
         yield pair
         count -= pair[1].type == "invoke"
@@ -105,27 +115,35 @@ def _up_to_invocations(events: Numbered, count: int) -> Numbered:
             return
 
 
-def _whole(events: Iterable[tuple[int, Event]], source: str) -> Numbered:
-    """Yield the events as they are. Raises HistoryError for one that certainly has a key."""
+def _require_unkeyed(events: Iterable[tuple[int, Event]], source: str) -> NumberedEvents:
+    """Yield the events unchanged. Raises HistoryError for an event whose value is certainly a [key value]."""
     for line, event in events:
-        if isinstance(event.value, list) and event.type == "invoke" and _key_evidence(event) is KeyEvidence.KEYED:
+        if (
+            isinstance(event.value, list)
+            and event.type == "invoke"
+            and _classify_invocation(event) is KeyEvidence.KEYED
+        ):
             raise HistoryError(
-                f"{source}:{line}: {_shown(event)} seems to have a key, unlike those before; {KEYED_HINT}"
+                f"{source}:{line}: {_describe_event(event)} seems to have a key, unlike those before; {KEYED_HINT}"
             )
         yield line, event
 
 
-def _apart(events: Numbered, source: str, sure: bool) -> Numbered:
-    """Yield the events with their keys. Raises HistoryError for one without and, unless `sure`, for contradictions."""
+def _extract_keys(events: NumberedEvents, source: str, is_forced: bool) -> NumberedEvents:
+    """Yield the events with [key value] split into `key` and `value`.
+
+    Raises HistoryError for a value that is not a pair and, unless `is_forced`, for an invocation that seems to be
+    unkeyed.
+    """
     keys: dict[Process, Key] = {}
     for line, event in events:
-        pair = _pair(event)
+        pair = _split_value(event)
         if event.type == "invoke":
             if pair is not None:
                 keys[event.process] = pair[0]
-            if not sure and _key_evidence(event) in (KeyEvidence.WHOLE, KeyEvidence.FILLED):
+            if not is_forced and _classify_invocation(event) in (KeyEvidence.UNKEYED, KeyEvidence.UNEXPECTED_ARGUMENT):
                 raise HistoryError(
-                    f"{source}:{line}: {_shown(event)}, unlike those before, may be one value; {KEYED_HINT}"
+                    f"{source}:{line}: {_describe_event(event)}, unlike those before, may be one value; {KEYED_HINT}"
                 )
         elif pair is None and event.type != "ok" and event.process in keys:
             pair = keys[event.process], event.value  # only the error was recorded
@@ -135,8 +153,8 @@ def _apart(events: Numbered, source: str, sure: bool) -> Numbered:
         yield line, replace(event, key=pair[0], value=pair[1])
 
 
-def _pair(event: Event) -> tuple[Key, object] | None:
-    """Return the key and the value, or None."""
+def _split_value(event: Event) -> tuple[Key, object] | None:
+    """Return the event's value as (key, value), or None if it cannot be read that way."""
     value = event.value
     if event.key is not None or not isinstance(value, list):
         return None
@@ -147,48 +165,48 @@ def _pair(event: Event) -> tuple[Key, object] | None:
     return (value[0], value[1]) if len(value) == 2 else None
 
 
-def _key_evidence(event: Event) -> KeyEvidence:
-    pair = _pair(event)
-    if pair is None or are_steps(event.value):
-        return KeyEvidence.WHOLE
+def _classify_invocation(event: Event) -> KeyEvidence:
+    pair = _split_value(event)
+    if pair is None or is_transaction(event.value):
+        return KeyEvidence.UNKEYED
     key, value = pair
     if len(event.value) == 1:
-        return KeyEvidence.NAMED
-    if isinstance(event.value, Pair) or are_steps(value):
+        return KeyEvidence.KEY_OR_ARGUMENT
+    if isinstance(event.value, Pair) or is_transaction(value):
         return KeyEvidence.KEYED
     if event.f == "cas":
         if len(event.value) == 3:
             return KeyEvidence.KEYED
         if not (isinstance(value, list) and len(value) == 2):
-            return KeyEvidence.WHOLE
+            return KeyEvidence.UNKEYED
         is_no_key = key is None or isinstance(key, list | dict | set | frozenset)
-        return KeyEvidence.NOTHING if is_no_key else KeyEvidence.LIKELY
+        return KeyEvidence.INCONCLUSIVE if is_no_key else KeyEvidence.LIKELY_KEYED
     if event.f == "txn":
         if _is_step(key) and _is_step(value):
-            return KeyEvidence.WHOLE
-        return KeyEvidence.KEYED if isinstance(value, list) and all(map(_is_step, value)) else KeyEvidence.NOTHING
+            return KeyEvidence.UNKEYED
+        return KeyEvidence.KEYED if isinstance(value, list) and all(map(_is_step, value)) else KeyEvidence.INCONCLUSIVE
     if event.f in NO_ARGUMENT:
-        return KeyEvidence.KEYED if value in (None, [None, None]) else KeyEvidence.FILLED
-    return KeyEvidence.NOTHING
+        return KeyEvidence.KEYED if value in (None, [None, None]) else KeyEvidence.UNEXPECTED_ARGUMENT
+    return KeyEvidence.INCONCLUSIVE
 
 
-def are_steps(value: object) -> bool:
+def is_transaction(value: object) -> bool:
     """Return whether the value can only be the steps of a transaction."""
     return isinstance(value, list) and bool(value) and all(_is_step(step) and len(step) == 3 for step in value)
 
 
 def _is_step(value: object) -> bool:
     """Return whether the value is a step of a transaction, such as [:r 1 nil]."""
-    return isinstance(value, list) and len(value) in (2, 3) and str(value[0]).removeprefix(":") in STEPS
+    return isinstance(value, list) and len(value) in (2, 3) and str(value[0]).removeprefix(":") in STEP_ACTIONS
 
 
-def _answers(call: Event, answer: Event) -> bool:
+def _is_keyed_reply(call: Event, reply: Event) -> bool:
     """Return whether [key nil] was answered with [key v]."""
-    asked, answered = _pair(call), _pair(answer)
-    if asked is None or answered is None or call.f == "cas":
+    call_pair, reply_pair = _split_value(call), _split_value(reply)
+    if call_pair is None or reply_pair is None or call.f == "cas":
         return False
-    return asked[0] == answered[0] and asked[1] is None and answer.value != call.value
+    return call_pair[0] == reply_pair[0] and call_pair[1] is None and reply.value != call.value
 
 
-def _shown(event: Event) -> str:
+def _describe_event(event: Event) -> str:
     return f"{event.f} of {event.value!r}"

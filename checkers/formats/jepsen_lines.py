@@ -12,20 +12,20 @@ from msgspec import UNSET
 
 from splitbrain.checkers.formats.edn import Reader
 from splitbrain.checkers.formats.edn_atoms import EdnError, Word
-from splitbrain.checkers.formats.jepsen_edn import Clients, name
+from splitbrain.checkers.formats.jepsen_edn import ClientTracker, keyword_name
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
 
-Fields = tuple[str, Any, str | None]  # f, value and error
+OperationFields = tuple[str, Any, str | None]  # f, value and error
 OPERATION = r"(?s)(\d+|:[^\s:]\S*)(\t| +):(invoke|ok|fail|info)(?:\t| +)(\S.*)"
-LOOKS_LIKE_ONE = r"\s*(?:\d+|:nemesis)\s+:(?:invoke|ok|fail|info)\b"
-COMPLETE = (")", "]", "}", '"', "nil", "true", "false")  # endings of complete values
+LOOKS_LIKE_OPERATION = r"\s*(?:\d+|:nemesis)\s+:(?:invoke|ok|fail|info)\b"
+COMPLETE_VALUE_ENDINGS = (")", "]", "}", '"', "nil", "true", "false")
 NO_VALUE = "it has no value; it may be cut off"
-SHOWN = 60  # characters of a line in a message
+MAX_EXCERPT_LENGTH = 60  # characters of a line in a message
 
 
-class CutOffError(HistoryError):
-    """The last line of a file has no end, so that something may be missing."""
+class TruncatedLineError(HistoryError):
+    """The last line of a file has no newline, and part of it may be missing."""
 
 
 class OperationLines:
@@ -33,46 +33,52 @@ class OperationLines:
 
     def __init__(self, line: int, text: str) -> None:
         self.first = line, text
-        self.more: list[tuple[int, str]] = []
+        self.continuation: list[tuple[int, str]] = []
         self._size = 0
 
     def add(self, line: int, text: str, limits: FileLimits) -> None:
-        """Add a line, unless there are already more than a value may have."""
+        """Add a continuation line, unless the lines so far already exceed the size limit of a value."""
         if self._size <= limits.line_bytes:
-            self.more.append((line, text))
+            self.continuation.append((line, text))
             self._size += len(text) + 1
 
 
-class Operations:
+class OperationParser:
     """Turns the operations of one file into events."""
 
     def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self._source, self._limits = source, limits
-        self._clients = Clients()
-        self._more: Iterator[tuple[int, str]] = iter(())
+        self._clients = ClientTracker()
+        self._continuation: Iterator[tuple[int, str]] = iter(())
 
-    def event(self, record: OperationLines, *, cut: bool = False) -> Event:
-        """Return the event of an operation. Raises HistoryError.
+    def parse(self, record: OperationLines, *, is_truncated: bool = False) -> Event:
+        """Return the event that the lines describe. Raises HistoryError.
 
-        `cut` says that the file ends in its last line, before the end of that line.
+        `is_truncated` means that they are the last lines of the file, and lack a final newline.
         """
         line, first = record.first
-        found = re.fullmatch(OPERATION, first)
-        assert found is not None, "the first line of a record is an operation"
-        process_text, between, kind, rest = found.groups()
-        process = self._clients.process(int(process_text) if process_text.isdecimal() else name(process_text), kind)
+        match = re.fullmatch(OPERATION, first)
+        assert match is not None, "the first line of a record is an operation"
+        process_text, separator, kind, rest = match.groups()
+        process = self._clients.classify(
+            int(process_text) if process_text.isdecimal() else keyword_name(process_text), kind
+        )
         if process == NEMESIS:
             return Event(type="info", process=NEMESIS, f=NEMESIS)
-        where, self._more = f"{self._source}:{line}", iter(record.more)
+        where, self._continuation = f"{self._source}:{line}", iter(record.continuation)
         try:
-            f, value, error = self._tabbed(rest) if between == "\t" else self._spaced(rest, kind)
-        except EdnError as mistake:
-            raise HistoryError(f"{where}: {shown(first)}: {mistake}") from None
-        ended = kind in ("fail", "info")
-        if cut and not ended and error is None and not rest.endswith(COMPLETE):
-            raise CutOffError(f"{where}: the last line may be cut off; add a newline, or use --truncated-tail drop")
-        if ended and error is None and isinstance(value, Word) and value.text.startswith(":"):
-            value, error = None, name(value)  # as in versions without errors
+            f, value, error = (
+                self._parse_tab_separated(rest) if separator == "\t" else self._parse_space_separated(rest, kind)
+            )
+        except EdnError as edn_error:
+            raise HistoryError(f"{where}: {format_excerpt(first)}: {edn_error}") from None
+        may_have_error = kind in ("fail", "info")
+        if is_truncated and not may_have_error and error is None and not rest.endswith(COMPLETE_VALUE_ENDINGS):
+            raise TruncatedLineError(
+                f"{where}: the last line may be cut off; add a newline, or use --truncated-tail drop"
+            )
+        if may_have_error and error is None and isinstance(value, Word) and value.text.startswith(":"):
+            value, error = None, keyword_name(value)  # Jepsen versions without an error column put the error there
         return Event(
             type=kind,  # type: ignore[arg-type]
             process=process,
@@ -81,55 +87,55 @@ class Operations:
             error=UNSET if error is None else error.removeprefix(":"),
         )
 
-    def left(self) -> tuple[int, str] | None:
-        """Return the next line of the last operation that its value did not take, or None."""
-        return next(self._more, None)
+    def next_unused_line(self) -> tuple[int, str] | None:
+        """Return the next continuation line of the last operation that was not part of its value, or None."""
+        return next(self._continuation, None)
 
-    def _tabbed(self, rest: str) -> Fields:
+    def _parse_tab_separated(self, rest: str) -> OperationFields:
         f, *fields = rest.split("\t")
         if not fields:
             raise EdnError(NO_VALUE)
-        value, behind = self._value(fields[0])
-        if behind.startswith("\t"):  # the value ended in a later line, before the error
-            fields[1:] = [behind[1:]]
-        elif behind.strip():
-            raise EdnError(f"{shown(fields[0])} has several values; an operation has one")
-        return self._f(f), value, "\t".join(fields[1:]) if len(fields) > 1 else None
+        value, trailing = self._parse_form(fields[0])
+        if trailing.startswith("\t"):  # the value ended in a later line, before the error
+            fields[1:] = [trailing[1:]]
+        elif trailing.strip():
+            raise EdnError(f"{format_excerpt(fields[0])} has several values; an operation has one")
+        return self._parse_name(f), value, "\t".join(fields[1:]) if len(fields) > 1 else None
 
-    def _spaced(self, rest: str, kind: str) -> Fields:
+    def _parse_space_separated(self, rest: str, kind: str) -> OperationFields:
         f, _, text = rest.partition(" ")
         if not text.strip():
             raise EdnError(NO_VALUE)
-        value, behind = self._value(text)
-        if behind.strip() and kind in ("invoke", "ok"):
-            raise EdnError(f"{shown(text.strip())} has several values; an operation has one")
-        return self._f(f), value, behind.strip() or None
+        value, trailing = self._parse_form(text)
+        if trailing.strip() and kind in ("invoke", "ok"):
+            raise EdnError(f"{format_excerpt(text.strip())} has several values; an operation has one")
+        return self._parse_name(f), value, trailing.strip() or None
 
-    def _f(self, text: str) -> str:
-        found, behind = self._value(text)
-        if behind.strip() or found is None:
-            raise EdnError(f"{shown(text)} is not the name of an operation")
-        return name(found)
+    def _parse_name(self, text: str) -> str:
+        form, trailing = self._parse_form(text)
+        if trailing.strip() or form is None:
+            raise EdnError(f"{format_excerpt(text)} is not the name of an operation")
+        return keyword_name(form)
 
-    def _value(self, text: str) -> tuple[Any, str]:
+    def _parse_form(self, text: str) -> tuple[Any, str]:
         """Return the first form, which may span several lines, and what follows it in its last line."""
         reader = Reader(limits=self._limits)
         while True:
             for _, form in reader.feed(text, 1):
-                return form, text[reader.stop :]
-            if reader.held > self._limits.line_bytes:
+                return form, text[reader.form_end :]
+            if reader.form_length > self._limits.line_bytes:
                 raise EdnError(f"a value of more than {self._limits.line_bytes:,} characters")
-            _, following = next(self._more, (0, None))
+            _, following = next(self._continuation, (0, None))
             if following is None:
                 reader.end()
                 raise EdnError(NO_VALUE)
             text = f"\n{following}"
-            if not is_text(text):
+            if not is_valid_utf8(text):
                 raise EdnError("its value is not UTF-8 text")
 
 
-def is_text(text: str) -> bool:
-    """Return whether the text was valid UTF-8 before it was read with errors escaped."""
+def is_valid_utf8(text: str) -> bool:
+    """Return whether a string that was decoded with `surrogateescape` came from valid UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -137,6 +143,6 @@ def is_text(text: str) -> bool:
     return True
 
 
-def shown(text: str) -> str:
+def format_excerpt(text: str) -> str:
     """Return the beginning of a line, for messages."""
-    return repr(text if len(text) <= SHOWN else f"{text[:SHOWN]}...")
+    return repr(text if len(text) <= MAX_EXCERPT_LENGTH else f"{text[:MAX_EXCERPT_LENGTH]}...")

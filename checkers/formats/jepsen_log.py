@@ -20,29 +20,29 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.jepsen_lines import (
-    LOOKS_LIKE_ONE,
+    LOOKS_LIKE_OPERATION,
     OPERATION,
-    CutOffError,
     OperationLines,
-    Operations,
-    is_text,
-    shown,
+    OperationParser,
+    TruncatedLineError,
+    format_excerpt,
+    is_valid_utf8,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
-STAMP = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:\{\w+\}|Z|[+-]\d\d:?\d\d)?"
+TIMESTAMP = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:\{\w+\}|Z|[+-]\d\d:?\d\d)?"
 LOGGER = r"[\w.$/*+!?<>-]+"
-HEAD = (
-    rf"\s*(?:(?:{STAMP}\s+)?{LEVEL}\s+(?:(?P<of_2015>{LOGGER}) - +|\[[^\]]*\] +(?P<of_2016>{LOGGER}): +)"
+LOG_PREFIX = (
+    rf"\s*(?:(?:{TIMESTAMP}\s+)?{LEVEL}\s+(?:(?P<of_2015>{LOGGER}) - +|\[[^\]]*\] +(?P<of_2016>{LOGGER}): +)"
     rf"|{LEVEL}\s+\[[^\]]*\] [^\t\"]*? - (?P<of_unilog>{LOGGER})(?:$|:? +))"
 )
 OPERATION_LOGGERS = frozenset({"jepsen.util", "jepsen.print"})
-INSIDE = r"(?:^|\s)(?:\d+|:nemesis)\t:(?:invoke|ok|fail|info)\t"
-BEGINS_A_TEST = r"Running test\b|Relative time begins now|Worker 0 starting|Test version "
-FORM = "INFO\\t[jepsen worker 0] jepsen.util: 0\\t:invoke\\t:read\\tnil"
+EMBEDDED_OPERATION = r"(?:^|\s)(?:\d+|:nemesis)\t:(?:invoke|ok|fail|info)\t"
+TEST_START = r"Running test\b|Relative time begins now|Worker 0 starting|Test version "
+EXAMPLE_LINE = "INFO\\t[jepsen worker 0] jepsen.util: 0\\t:invoke\\t:read\\tnil"
 IGNORED, MISMATCH = "ignored", "mismatch"
 
 
@@ -53,105 +53,115 @@ class JsonLine(msgspec.Struct):
     logger_name: str = ""
 
 
-class JepsenLog:
-    """The operations of one log, line by line."""
+class LogParser:
+    """Extracts the operations from a log that is fed to it line by line."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         self._source, self._limits = source, limits
-        self._operations = Operations(source, limits)
-        self._entry = msgspec.json.Decoder(JsonLine).decode
+        self._parser = OperationParser(source, limits)
+        self._decode_json = msgspec.json.Decoder(JsonLine).decode
         self._record: OperationLines | None = None
-        self._of_2015 = False
-        self._seen = self._another = False  # an operation; a test that begins after it
+        self._is_2015_format = False
+        self._has_operation = self._has_second_test = False
 
-    def line(self, number: int, text: str, whole: bool) -> Iterator[tuple[int, Event]]:
-        """Yield the event that ends before this line, if there is one."""
-        head = re.match(HEAD, text)
-        entry = self._of_json(text) if head is None and text.startswith("{") else None
-        if head is None and entry is None:
-            self._go_on(number, text)
+    def feed(self, number: int, text: str, has_newline: bool) -> Iterator[tuple[int, Event]]:
+        """Process a line. If it starts a new log entry, yield the event of the previous entry, if that was an
+        operation.
+        """
+        prefix = re.match(LOG_PREFIX, text)
+        entry = self._parse_json_line(text) if prefix is None and text.startswith("{") else None
+        if prefix is None and entry is None:
+            self._add_continuation(number, text)
             return
-        yield from self.end()
+        yield from self.flush()
         if entry is not None:
-            logger, message, self._of_2015 = entry.logger_name, entry.message, False
+            logger, message, self._is_2015_format = entry.logger_name, entry.message, False
         else:
-            assert head is not None, "the line has a head or is JSON"
-            logger, message = head[head.lastgroup or 0], text[head.end() :]
-            self._of_2015 = head.lastgroup == "of_2015"
-        if self._is_operation(number, logger, message, whole):
+            assert prefix is not None, "the line has a log prefix or is JSON"
+            logger, message = prefix[prefix.lastgroup or 0], text[prefix.end() :]
+            self._is_2015_format = prefix.lastgroup == "of_2015"
+        if self._is_operation(number, logger, message, has_newline):
             first, *more = message.split("\n")
-            if not is_text(first):
+            if not is_valid_utf8(first):
                 raise HistoryError(f"{self._source}:{number}: not UTF-8 text")
             self._record = OperationLines(number, first)
-            for one in more:
-                self._record.add(number, one, self._limits)
-        elif self._seen and re.match(BEGINS_A_TEST, message):
-            self._another = True
+            for continuation in more:
+                self._record.add(number, continuation, self._limits)
+        elif self._has_operation and re.match(TEST_START, message):
+            self._has_second_test = True
 
-    def _of_json(self, text: str) -> JsonLine | None:
+    def _parse_json_line(self, text: str) -> JsonLine | None:
         try:
-            return self._entry(text)
+            return self._decode_json(text)
         except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
             return None
 
-    def _go_on(self, number: int, text: str) -> None:
-        """Add a line without a head to the current operation, if there is one."""
-        if re.match(LOOKS_LIKE_ONE, text) or re.search(INSIDE, text):
-            raise HistoryError(f"{self._source}:{number}: {shown(text)} looks like an operation, but not `{FORM}`")
+    def _add_continuation(self, number: int, text: str) -> None:
+        """Add a line without a log prefix to the current operation, if there is one."""
+        if re.match(LOOKS_LIKE_OPERATION, text) or re.search(EMBEDDED_OPERATION, text):
+            raise HistoryError(
+                f"{self._source}:{number}: {format_excerpt(text)} looks like an operation, but not `{EXAMPLE_LINE}`"
+            )
         if self._record is not None:
             self._record.add(number, text, self._limits)
 
-    def _is_operation(self, number: int, logger: str, message: str, whole: bool) -> bool:
+    def _is_operation(self, number: int, logger: str, message: str, has_newline: bool) -> bool:
         """Return whether the message is an operation. Raises HistoryError if it only looks like one."""
-        found = re.match(OPERATION, message)
-        if found is not None and (logger in OPERATION_LOGGERS or found[2] == "\t"):
-            if self._another:
-                raise HistoryError(f"{self._source}:{number}: a second test begins before it; check each separately")
+        match = re.match(OPERATION, message)
+        if match is not None and (logger in OPERATION_LOGGERS or match[2] == "\t"):
+            if self._has_second_test:
+                raise HistoryError(f"{self._source}:{number}: a second test begins before this line; split the log")
             return True
-        if re.search(INSIDE, message) or (logger in OPERATION_LOGGERS and re.match(LOOKS_LIKE_ONE, message)):
-            if not whole:
-                raise CutOffError(f"{self._source}:{number}: the last line is cut off; --truncated-tail drop leaves it")
-            raise HistoryError(f"{self._source}:{number}: {shown(message)} looks like an operation, but not `{FORM}`")
+        if re.search(EMBEDDED_OPERATION, message) or (
+            logger in OPERATION_LOGGERS and re.match(LOOKS_LIKE_OPERATION, message)
+        ):
+            if not has_newline:
+                raise TruncatedLineError(
+                    f"{self._source}:{number}: the last line is cut off; use --truncated-tail drop to ignore it"
+                )
+            raise HistoryError(
+                f"{self._source}:{number}: {format_excerpt(message)} looks like an operation, but not `{EXAMPLE_LINE}`"
+            )
         return False
 
-    def end(self, *, cut: bool = False) -> Iterator[tuple[int, Event]]:
+    def flush(self, *, is_truncated: bool = False) -> Iterator[tuple[int, Event]]:
         """Yield the event of the current operation, if there is one."""
         record, self._record = self._record, None
         if record is not None:
-            event = self._operations.event(record, cut=cut)
-            self._seen = True
+            event = self._parser.parse(record, is_truncated=is_truncated)
+            self._has_operation = True
             if event.type == "fail" and event.f == "cas":
-                event = replace(event, error=_of_failed_cas(event.error or "", self._of_2015))
+                event = replace(event, error=_normalize_cas_error(event.error or "", self._is_2015_format))
             yield record.first[0], event
 
 
-def _of_failed_cas(error: str, of_2015: bool) -> str:
+def _normalize_cas_error(error: str, is_2015_format: bool) -> str:
     """Return the error of a failed cas, such that only a known mismatch counts as one."""
-    if of_2015:
+    if is_2015_format:
         return error or MISMATCH
     return IGNORED if error in ("", MISMATCH) else error
 
 
-def events(
+def parse_events(
     lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError, also if no line is an operation."""
-    log = JepsenLog(source, limits)
-    found, empty, whole = False, True, True
+    log = LogParser(source, limits)
+    has_events, is_empty, has_newline = False, True, True
     try:
         for number, raw in enumerate(lines, 1):
-            whole = raw.endswith(b"\n")
+            has_newline = raw.endswith(b"\n")
             text = raw.decode(errors="surrogateescape").rstrip("\r\n")
             if not raw.isspace():
-                empty = False
-                for pair in log.line(number, text, whole):
-                    found = True
+                is_empty = False
+                for pair in log.feed(number, text, has_newline):
+                    has_events = True
                     yield pair
-        for pair in log.end(cut=not whole):
-            found = True
+        for pair in log.flush(is_truncated=not has_newline):
+            has_events = True
             yield pair
-    except CutOffError:
+    except TruncatedLineError:
         if truncated_tail == "error":
             raise
-    if not (found or empty):
-        raise HistoryError(f"{source}: a Jepsen log in which no line is an operation such as `{FORM}`")
+    if not (has_events or is_empty):
+        raise HistoryError(f"{source}: a Jepsen log in which no line is an operation such as `{EXAMPLE_LINE}`")

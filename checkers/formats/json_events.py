@@ -1,4 +1,4 @@
-"""Events as JSON that is not one object per line: an array of events, or objects over several lines."""
+"""Read JSON that is not one object per line: an array of events, or objects that span several lines."""
 
 import json
 import re
@@ -7,42 +7,44 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats.fields import Fields
+from splitbrain.checkers.formats.fields import FieldMapper
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, too_deep_message
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 TOKEN = rb'(?s)"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\[\]{}]|[^\s,"\[\]{}]+|"'
-TEXT_ENDS = rb'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
-EXPECTED = "expected an array of JSON objects, each an event"
+STRING_END = rb'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
+EXPECTED_FORMAT = "expected an array of JSON objects, each an event"
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
-def events(lines: Iterable[bytes], fields: Fields, limits: FileLimits = DEFAULT_LIMITS) -> Iterator[tuple[int, Event]]:
+def parse_events(
+    lines: Iterable[bytes], fields: FieldMapper, limits: FileLimits = DEFAULT_LIMITS
+) -> Iterator[tuple[int, Event]]:
     """Yield (line, event) pairs. Raises HistoryError."""
-    for line, text in _objects(lines, fields.source, limits):
+    for line, text in _split_objects(lines, fields.source, limits):
         try:
-            found = record(text)
+            record = decode_object(text)
         except RecursionError:
             raise HistoryError(f"{fields.source}:{line}: {too_deep_message(limits)}") from None
         except (msgspec.DecodeError, ValueError) as error:
-            raise HistoryError(f"{fields.source}:{line}: not an event: {error}; {EXPECTED}") from None
-        for event in fields.events(found, line):
+            raise HistoryError(f"{fields.source}:{line}: not an event: {error}; {EXPECTED_FORMAT}") from None
+        for event in fields.to_events(record, line):
             yield line, event
 
 
-def record(text: bytes) -> dict[str, Any]:
-    """Return a JSON object, which may have NaN and Infinity as Python writes them. Raises what the decoders do."""
-    found: dict[str, Any]
+def decode_object(text: bytes) -> dict[str, Any]:
+    """Decode a JSON object, accepting NaN and Infinity as Python writes them. Decoding errors propagate."""
+    record: dict[str, Any]
     try:
-        found = _decode(text)
+        record = _decode(text)
     except msgspec.DecodeError:
         if not text.lstrip().startswith(b"{") or not re.search(b"NaN|Infinity", text):
             raise
-        found = json.loads(text)
-    return found
+        record = json.loads(text)
+    return record
 
 
-def _objects(lines: Iterable[bytes], source: str, limits: FileLimits) -> Iterator[tuple[int, bytes]]:
+def _split_objects(lines: Iterable[bytes], source: str, limits: FileLimits) -> Iterator[tuple[int, bytes]]:
     """Yield (line, text) of each object, also from within an array. Raises HistoryError."""
     splitter = _Splitter(source, limits)
     number = 1
@@ -57,58 +59,58 @@ class _Splitter:
     def __init__(self, source: str, limits: FileLimits) -> None:
         self._source, self._limits = source, limits
         self._depth = 0  # within an object
-        self._around = self._over = self._in_text = False
-        self._first, self._pieces, self._held = 0, list[bytes](), 0
+        self._has_array = self._is_array_closed = self._is_in_string = False
+        self._object_line, self._pieces, self._buffered_bytes = 0, list[bytes](), 0
 
     def feed(self, line: bytes, number: int) -> Iterator[tuple[int, bytes]]:
         """Yield the objects that end in this line."""
-        start, at = 0, 0
-        if self._in_text:
-            end = re.match(TEXT_ENDS, line)
-            at = len(line) if end is None else end.end()
-            self._in_text = end is None
-        for match in re.compile(TOKEN).finditer(line, at):
+        start, offset = 0, 0
+        if self._is_in_string:
+            end = re.match(STRING_END, line)
+            offset = len(line) if end is None else end.end()
+            self._is_in_string = end is None
+        for match in re.compile(TOKEN).finditer(line, offset):
             token = match[0]
             if not self._depth:
-                if self._outside(token, number):
-                    self._depth, self._first, start = 1, number, match.start()
+                if self._handle_top_level_token(token, number):
+                    self._depth, self._object_line, start = 1, number, match.start()
             elif token == b'"':
-                self._in_text = True
+                self._is_in_string = True
                 break
             elif token in (b"{", b"["):
                 self._depth += 1
                 if self._depth > self._limits.nesting + 1:
-                    raise HistoryError(f"{self._source}:{self._first}: {too_deep_message(self._limits)}")
+                    raise HistoryError(f"{self._source}:{self._object_line}: {too_deep_message(self._limits)}")
             elif token in (b"}", b"]"):
                 self._depth -= 1
                 if not self._depth:
-                    yield self._first, b"".join([*self._pieces, line[start : match.end()]])
-                    self._pieces, self._held = [], 0
+                    yield self._object_line, b"".join([*self._pieces, line[start : match.end()]])
+                    self._pieces, self._buffered_bytes = [], 0
         if self._depth:
-            self._keep(line[start:])
+            self._buffer(line[start:])
 
-    def _outside(self, token: bytes, number: int) -> bool:
-        """Return whether an object begins. Raises HistoryError for anything misplaced between objects."""
-        if token == b"{" and not self._over:
+    def _handle_top_level_token(self, token: bytes, number: int) -> bool:
+        """Process a token between objects, and return whether it opens one. Raises HistoryError if it is misplaced."""
+        if token == b"{" and not self._is_array_closed:
             return True
-        if token == b"[" and not self._around and not self._first:
-            self._around = True
-        elif token == b"]" and self._around and not self._over:
-            self._over = True
+        if token == b"[" and not self._has_array and not self._object_line:
+            self._has_array = True
+        elif token == b"]" and self._has_array and not self._is_array_closed:
+            self._is_array_closed = True
         else:
-            shown = token[:40].decode(errors="replace")
-            raise HistoryError(f"{self._source}:{number}: {shown!r} between events; {EXPECTED}")
+            excerpt = token[:40].decode(errors="replace")
+            raise HistoryError(f"{self._source}:{number}: {excerpt!r} between events; {EXPECTED_FORMAT}")
         return False
 
-    def _keep(self, piece: bytes) -> None:
+    def _buffer(self, piece: bytes) -> None:
         self._pieces.append(piece)
-        self._held += len(piece)
-        if self._held > self._limits.line_bytes:
-            most = f"{self._limits.line_bytes:,} bytes"
-            raise HistoryError(f"{self._source}:{self._first}: an object that is longer than {most}")
+        self._buffered_bytes += len(piece)
+        if self._buffered_bytes > self._limits.line_bytes:
+            limit = f"{self._limits.line_bytes:,} bytes"
+            raise HistoryError(f"{self._source}:{self._object_line}: an object that is longer than {limit}")
 
     def end(self, number: int) -> None:
-        """Raise HistoryError if something is still open."""
-        if self._depth or (self._around and not self._over):
-            what = f"the object of line {self._first}" if self._depth else "the array"
-            raise HistoryError(f"{self._source}:{number}: the file ends inside {what}; it may be cut off")
+        """Signal the end of the file. Raises HistoryError if an object or the array is still open."""
+        if self._depth or (self._has_array and not self._is_array_closed):
+            unclosed = f"the object of line {self._object_line}" if self._depth else "the array"
+            raise HistoryError(f"{self._source}:{number}: the file ends inside {unclosed}; it may be cut off")

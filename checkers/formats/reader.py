@@ -1,6 +1,6 @@
-"""Read histories from files: detect the format, and translate its conventions to ours.
+"""Read histories from files: detect the format, and translate its conventions to the native ones.
 
-Each format has a module of its own that turns lines into events.
+Each format has its own module that turns lines into events.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible_by
 from splitbrain.checkers.formats import independent_keys, json_events, jsonl, packed_values, unmapped_fields
-from splitbrain.checkers.formats.detect import Format, detect
-from splitbrain.checkers.formats.fields import Fields
-from splitbrain.checkers.formats.files import history_in, open_binary
-from splitbrain.checkers.formats.independent_keys import Keyed, Numbered
+from splitbrain.checkers.formats.detect import Format, detect_format
+from splitbrain.checkers.formats.fields import FieldMapper
+from splitbrain.checkers.formats.files import open_binary, resolve_history_path
+from splitbrain.checkers.formats.independent_keys import Keyed, NumberedEvents
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.event_order import Disorder, TimeOrder, classify_disorder
@@ -30,9 +30,11 @@ from splitbrain.checkers.models.transactions import has_appends
 FailedCas = Literal["auto", "observe", "ignore"]
 NilRead = Literal["value", "unknown"]
 Order = Literal["auto", "file", "time"]
-OF_JEPSEN = frozenset({"edn", "history-txt", "jepsen-log"})
-JOINED = "several logs seem to be joined, so events are ordered by time, as if of one clock; --order file goes by lines"
-FAILED_CAS: dict[str, FailedCas] = {
+JEPSEN_FORMATS = frozenset({"edn", "history-txt", "jepsen-log"})
+JOINED_LOGS_NOTE = (
+    "several logs seem to be joined, so events are ordered by time, assuming one clock; --order file keeps line order"
+)
+FAILED_CAS_BY_FORMAT: dict[str, FailedCas] = {
     "jsonl": "auto",
     "json": "auto",
     "csv": "auto",
@@ -43,22 +45,19 @@ FAILED_CAS: dict[str, FailedCas] = {
 
 
 class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How to read a file.
+    """Options for reading a file.
 
-    `failed_cas`: "observe" takes every failed cas for one that found another value, "ignore" for one that says nothing.
-    "auto" follows the format: JSON says it explicitly, Jepsen's formats ignore them, except for logs of 2015 without an
-    error.
-
-    `nil_read`: "unknown" takes a successful read of nil, also in a transaction, for one whose result was not recorded.
-
-    `truncated_tail`: "drop" ignores an incomplete last line.
-
-    `keyed`: whether each value is a [key value] of `jepsen.independent`. "auto" decides by the invocations, and raises
-    HistoryError if they are ambiguous. "no" takes all values as they are.
-
-    `order`: "file" goes by indexes or lines, "time" by times. "auto" goes by times if several logs were joined.
-
-    `fields`: what fields are called in the file, by the roles in `fields.ROLES`.
+    - `failed_cas`: "observe" treats every failed cas as having found another value, and "ignore" as revealing nothing.
+      "auto" depends on the format: JSON states it explicitly, and Jepsen's formats ignore failed cas, except for those
+      without an error in logs of 2015.
+    - `nil_read`: "unknown" treats a successful read of nil, also in a transaction, as a read whose result was not
+      recorded.
+    - `truncated_tail`: "drop" ignores an incomplete last line.
+    - `keyed`: whether each value is a [key value] of `jepsen.independent`. "auto" decides by the invocations, and
+      raises HistoryError if they are ambiguous. "no" leaves all values unchanged.
+    - `order`: "file" orders events by index or line, and "time" by timestamp. "auto" uses timestamps if several logs
+      were concatenated.
+    - `fields`: the field name in the file for any of the roles in `fields.ROLES`.
     """
 
     form: Format = "auto"
@@ -70,27 +69,31 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     fields: dict[str, str] = {}
 
 
-USUAL = Conventions()
+DEFAULT_CONVENTIONS = Conventions()
 
 
-class Reading(msgspec.Struct, frozen=True):
-    """A history, the format it was in, and whether its values were [key value] pairs that were split.
+class LoadedHistory(msgspec.Struct, frozen=True):
+    """A history, and what was learned about its file.
 
-    `fields` says which were renamed or ignored. `doubt` is a question to ask before the history is called invalid. If
-    lines and times disagree and either may be right, `classify_disorder` says how, and `by_time` returns the other
-    order. With `ties`, the history lacks the order of some processes, whose times are equal. `about_tokens` is a
-    question to ask before a fenced lock is called valid.
+    - `form` is the format, and `keyed` says whether [key value] pairs were split.
+    - `fields` is a note on the fields that were renamed or ignored.
+    - `ambiguity_if_invalid`, if set, is the error to report instead of an invalid verdict, which would depend on a
+      guess.
+    - `token_ambiguity`, if set, is the error to report instead of a valid verdict on a fenced lock.
+    - If line order and timestamps disagree and either may be right, `disorder` says how, and `order_by_time` returns
+      the order of the timestamps.
+    - `ties` is set if equal timestamps leave the order within some processes out of `history`.
     """
 
     history: History
     form: Format
     keyed: bool
     fields: str = ""
-    doubt: str = ""
+    ambiguity_if_invalid: str = ""
     disorder: Disorder = Disorder.NONE
-    by_time: Callable[[], TimeOrder] | None = None
+    order_by_time: Callable[[], TimeOrder] | None = None
     ties: TimeOrder | None = None
-    about_tokens: str = ""
+    token_ambiguity: str = ""
 
 
 def read(
@@ -98,140 +101,152 @@ def read(
 ) -> History:
     """Return the history in a file, plain or compressed, in a directory, or from standard input (-).
 
-    The `conventions` are the fields of `Conventions`. `limits` bound what is read at all. `meter` is that of the
-    following check: reading counts against it, and raises BudgetExceededError when its budget is spent. Raises
-    HistoryError, which names file and line, or OSError.
+    The `conventions` are the fields of `Conventions`, and `limits` bound the size of the input. Reading is charged to
+    `meter`, the meter of the subsequent check, and raises BudgetExceededError when that runs out. Raises OSError, or
+    HistoryError, which names the file and the line.
     """
     return load(path, msgspec.convert(conventions, Conventions), limits=limits, meter=meter).history
 
 
 def load(
     path: Path | str,
-    conventions: Conventions = USUAL,
+    conventions: Conventions = DEFAULT_CONVENTIONS,
     *,
     limits: FileLimits = DEFAULT_LIMITS,
     meter: Meter | None = None,
-) -> Reading:
-    """Return the same with what was found out about the file. It is read only once, so that it may be a pipe."""
-    form, path = conventions.form, history_in(path)
-    recording, fields = Recording(str(path), meter, limits), Fields(str(path), conventions.fields)
+) -> LoadedHistory:
+    """Like `read`, but also return what was learned about the file. The file is read only once, so it may be a pipe."""
+    form, path = conventions.form, resolve_history_path(path)
+    recording, fields = Recording(str(path), meter, limits), FieldMapper(str(path), conventions.fields)
     recording.by_index = conventions.order != "time"
     with open_binary(path, limits=limits, meter=meter) as file:
-        begin: list[bytes] = []
+        consumed: list[bytes] = []
         if form == "auto":
-            form, begin = detect(file, recording.source)
-        recording.replies_have_arguments = form in OF_JEPSEN
+            form, consumed = detect_format(file, recording.source)
+        recording.replies_have_arguments = form in JEPSEN_FORMATS
         if conventions.failed_cas == "auto":
-            conventions = replace(conventions, failed_cas=FAILED_CAS[form])
+            conventions = replace(conventions, failed_cas=FAILED_CAS_BY_FORMAT[form])
         tail = conventions.truncated_tail
         if form == "jsonl":
-            batches = jsonl.batches(chain([b"".join(begin)], file.blocks()), fields, tail, limits)
+            batches = jsonl.parse_batches(chain([b"".join(consumed)], file.read_blocks()), fields, tail, limits)
             keyed = _add_batches(recording, batches, conventions, fields)
         else:
-            keyed = _add_events(recording, _events(form, chain(begin, file), fields, tail, limits), conventions)
+            keyed = _add_events(
+                recording, _parse_events(form, chain(consumed, file), fields, tail, limits), conventions
+            )
     fields.require_complete(len(recording))
     with interruptible_by(meter or Meter(Budget())):
-        reading = _ordered(recording, form, keyed, "time" if fields.are_operations else conventions.order)
-    unmapped_fields.require_values(fields, reading.history)
-    doubt, about_tokens = (
-        unmapped_fields.doubt(fields, reading.history),
-        unmapped_fields.about_tokens(fields, reading.history),
+        loaded = _order_events(recording, form, keyed, "time" if fields.are_operations else conventions.order)
+    unmapped_fields.require_values(fields, loaded.history)
+    return replace(
+        loaded,
+        fields=unmapped_fields.describe_mapping(fields),
+        ambiguity_if_invalid=unmapped_fields.find_ambiguity(fields, loaded.history),
+        token_ambiguity=unmapped_fields.find_token_ambiguity(fields, loaded.history),
     )
-    return replace(reading, fields=unmapped_fields.note(fields), doubt=doubt, about_tokens=about_tokens)
 
 
 def _add_batches(
-    recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions, fields: Fields
+    recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions, fields: FieldMapper
 ) -> bool:
-    """Do what `_add_events` does, but much faster if the events need no translation."""
+    """Like `_add_events`, but much faster if the events need no translation."""
     source, keyed = recording.source, conventions.keyed
-    is_plain = _are_ours(conventions) and keyed != "yes"
+    is_plain = _is_native(conventions) and keyed != "yes"
     if is_plain and keyed == "auto":
-        taken: list[jsonl.Batch] = []
-        first, _ = independent_keys.peek(_numbered(_kept(batches, taken)))
-        batches = chain(taken, batches)
-        is_plain = not packed_values.unpacker(first, source) and not independent_keys.is_keyed(first, source)
-        if is_plain and len(first) > independent_keys.LOOK and has_appends(event.value for _, event in first):
+        peeked: list[jsonl.Batch] = []
+        sample, _ = independent_keys.peek_sample(_flatten_batches(_tee_batches(batches, peeked)))
+        batches = chain(peeked, batches)
+        is_plain = not packed_values.choose_unpacker(sample, source) and not independent_keys.is_keyed(sample, source)
+        if (
+            is_plain
+            and len(sample) > independent_keys.SAMPLE_INVOCATIONS
+            and has_appends(event.value for _, event in sample)
+        ):
             from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 
             recording.table, fields.raw_values, keyed = LazyJsonTable(source, recording.table.limits), True, "no"
     if not is_plain:
-        return _add_events(recording, _numbered(batches), conventions)
-    for numbers, found in batches if keyed == "no" else independent_keys.whole_batches(batches, source):
-        recording.add(numbers, found)
+        return _add_events(recording, _flatten_batches(batches), conventions)
+    for numbers, events in batches if keyed == "no" else independent_keys.require_unkeyed_batches(batches, source):
+        recording.add(numbers, events)
     return False
 
 
-def _kept(batches: Iterator[jsonl.Batch], taken: list[jsonl.Batch]) -> Iterator[jsonl.Batch]:
+def _tee_batches(batches: Iterator[jsonl.Batch], peeked: list[jsonl.Batch]) -> Iterator[jsonl.Batch]:
+    """Yield the batches, and append each to `peeked` so that it can be read again."""
     for batch in batches:
-        taken.append(batch)
+        peeked.append(batch)
         yield batch
 
 
-def _numbered(batches: Iterable[jsonl.Batch]) -> Numbered:
-    return (pair for numbers, found in batches for pair in zip(numbers, found, strict=True))
+def _flatten_batches(batches: Iterable[jsonl.Batch]) -> NumberedEvents:
+    return (pair for numbers, events in batches for pair in zip(numbers, events, strict=True))
 
 
-def _add_events(recording: Recording, events: Numbered, conventions: Conventions) -> bool:
-    """Record the events in our terms, and return whether their values were [key value]."""
+def _add_events(recording: Recording, events: NumberedEvents, conventions: Conventions) -> bool:
+    """Translate and record the events. Return whether their values were [key value] pairs."""
     source, keyed, is_split = recording.source, conventions.keyed, False
-    first, events = independent_keys.peek(events)
-    unpack = packed_values.unpacker(first, source) if keyed == "auto" else None
+    sample, events = independent_keys.peek_sample(events)
+    unpack = packed_values.choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
-        is_split, events = independent_keys.split(events, source, keyed)
+        is_split, events = independent_keys.split_keys(events, source, keyed)
     if is_split:
-        first, events = independent_keys.peek(events)
-        unpack = packed_values.unpacker(first, source)
+        sample, events = independent_keys.peek_sample(events)
+        unpack = packed_values.choose_unpacker(sample, source)
     if unpack is not None:
         events = unpack(pair for pair in events if pair[1].process != NEMESIS)
     recording.extend(
-        events if _are_ours(conventions) else _as_ours(events, conventions.failed_cas, conventions.nil_read)
+        events if _is_native(conventions) else _apply_conventions(events, conventions.failed_cas, conventions.nil_read)
     )
     return is_split
 
 
-def _are_ours(conventions: Conventions) -> bool:
+def _is_native(conventions: Conventions) -> bool:
+    """Return whether failed cas and nil reads mean what they do in the native format."""
     return conventions.failed_cas == "auto" and conventions.nil_read == "value"
 
 
-def _ordered(recording: Recording, form: Format, keyed: bool, order: Order) -> Reading:
+def _order_events(recording: Recording, form: Format, keyed: bool, order: Order) -> LoadedHistory:
+    """Build the history in file order or in timestamp order, and note any conflict between the two."""
     pairs = recording.pair()
-    found = classify_disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
-    if order == "time" or found is Disorder.JOINED:
+    disorder = classify_disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
+    if order == "time" or disorder is Disorder.JOINED:
         times = TimeOrder(recording, pairs)
         history = times.relaxed_history()
-        history.note = "" if order == "time" else JOINED
-        return Reading(history, form, keyed, ties=None if times.is_exact else times)
-    other = None if found is Disorder.NONE else partial(TimeOrder, recording, pairs)
-    return Reading(History.of_recording(recording, pairs), form, keyed, disorder=found, by_time=other)
+        history.note = "" if order == "time" else JOINED_LOGS_NOTE
+        return LoadedHistory(history, form, keyed, ties=None if times.is_exact else times)
+    order_by_time = None if disorder is Disorder.NONE else partial(TimeOrder, recording, pairs)
+    return LoadedHistory(
+        History.of_recording(recording, pairs), form, keyed, disorder=disorder, order_by_time=order_by_time
+    )
 
 
-def _events(
-    form: Format, lines: Iterable[bytes], fields: Fields, tail: jsonl.TruncatedTail, limits: FileLimits
-) -> Numbered:
-    """Yield the events of a format that is read line by line. Its reader is loaded only now."""
+def _parse_events(
+    form: Format, lines: Iterable[bytes], fields: FieldMapper, tail: jsonl.TruncatedTail, limits: FileLimits
+) -> NumberedEvents:
+    """Yield the events of any format but `jsonl`. The parsers for CSV and Jepsen's formats are imported on demand."""
     if form == "json":
-        return json_events.events(lines, fields, limits)
+        return json_events.parse_events(lines, fields, limits)
     if form == "csv":
         from splitbrain.checkers.formats import csv_rows
 
-        return csv_rows.events(lines, fields, limits)
+        return csv_rows.parse_events(lines, fields, limits)
     from splitbrain.checkers.formats import history_txt, jepsen_edn, jepsen_log
 
     if form == "edn":
-        return jepsen_edn.events(lines, fields.source, limits, fields)
-    events = history_txt.events if form == "history-txt" else jepsen_log.events
-    return events(lines, fields.source, tail, limits)
+        return jepsen_edn.parse_events(lines, fields.source, limits, fields)
+    parse = history_txt.parse_events if form == "history-txt" else jepsen_log.parse_events
+    return parse(lines, fields.source, tail, limits)
 
 
-def _as_ours(
+def _apply_conventions(
     events: Iterable[tuple[int, Event]], failed_cas: FailedCas, nil_read: NilRead
 ) -> Iterator[tuple[int, Event]]:
-    """Yield the events with failed cas and nil reads in terms of our own format."""
+    """Yield the events with failed cas and nil reads translated to the native format."""
     for line, event in events:
         if event.type == "fail" and event.f == "cas" and failed_cas == "observe":
             event = replace(event, error="mismatch")
-        elif event.f == "cas" and failed_cas == "ignore" and _says_no(event):
+        elif event.f == "cas" and failed_cas == "ignore" and _is_refusal(event):
             event = replace(event, type="fail", error="ignored", actual=UNSET)
         elif event.type == "ok" and nil_read == "unknown":
             if event.f == "read" and event.value is None:
@@ -241,6 +256,6 @@ def _as_ours(
         yield line, event
 
 
-def _says_no(event: Event) -> bool:
-    """Return whether the event says that nothing was done, unlike one of unknown outcome."""
+def _is_refusal(event: Event) -> bool:
+    """Return whether a completion says that the operation definitely had no effect."""
     return event.type == "fail" or (event.type == "ok" and event.value is False)

@@ -1,4 +1,4 @@
-"""The option `--init` of `splitbrain check`: an initial value in JSON or EDN, in terms of a model and a history."""
+"""Parse `splitbrain check --init`, an initial value in JSON or EDN, and adapt it to a model and a history."""
 
 from collections.abc import Collection
 from typing import Any
@@ -8,21 +8,21 @@ import msgspec
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.edn import read_all
 from splitbrain.checkers.formats.edn_atoms import EdnError, Float, Word
-from splitbrain.checkers.formats.reader import OF_JEPSEN
+from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.initial_values import MODELS_WITH_UNKNOWN_INITIAL
 from splitbrain.checkers.models.multi_register import register_names
 
-TAKES_A_MAP = ("multi-register", "bank")
+MODELS_WITH_MAP_STATE = ("multi-register", "bank")
 UNKNOWN = "unknown"
-EDN_BEGINS = (":", "{", "[", "(", "#")
-LONGEST_NUMBER = 19
+EDN_FIRST_CHARACTERS = (":", "{", "[", "(", "#")
+INT64_DIGITS = 19
 
 
 class InitialValue(msgspec.Struct, frozen=True):
-    """The initial value as it was given: its text and its value."""
+    """The argument of `--init`, as typed and as parsed."""
 
     text: str = "null"
     value: Any = None
@@ -35,32 +35,32 @@ class InitialValue(msgspec.Struct, frozen=True):
     def is_default(self) -> bool:
         return self.value is None and not self.is_unknown
 
-    def differs_by_key(self, model: str, reading: formats.Reading) -> bool:
-        """Return whether each key has an initial value of its own. Raises ModelError if the model cannot have that."""
+    def differs_by_key(self, model: str, loaded: formats.LoadedHistory) -> bool:
+        """Return whether each key has its own initial value. Raises ModelError if the model does not support that."""
         if self.is_unknown and model not in MODELS_WITH_UNKNOWN_INITIAL:
             raise ModelError(f"--init {UNKNOWN} is for single registers and kv; give {model} its initial value")
-        is_by_key = isinstance(self.value, dict) and model not in TAKES_A_MAP
-        if is_by_key and (model == "kv-unsplit" or not self.by_key(reading).keys() & reading.history.columns.keys):
-            raise ModelError(f"--init {self.text}: a map has a value for each key, but {model} checks none of these")
+        is_by_key = isinstance(self.value, dict) and model not in MODELS_WITH_MAP_STATE
+        if is_by_key and (model == "kv-unsplit" or not self.by_key(loaded).keys() & loaded.history.columns.keys):
+            raise ModelError(f"--init {self.text}: a map gives each key a value, but {model} checks none of its keys")
         return self.is_unknown or is_by_key
 
-    def by_key(self, reading: formats.Reading) -> dict[object, object]:
-        return self._by_name(reading, set(reading.history.columns.keys))
+    def by_key(self, loaded: formats.LoadedHistory) -> dict[object, object]:
+        return self._resolve_names(loaded, set(loaded.history.columns.keys))
 
-    def of(self, model: str, reading: formats.Reading) -> object:
-        """Return the initial value of all keys, in terms of that model and history."""
+    def for_model(self, model: str, loaded: formats.LoadedHistory) -> object:
+        """Return the initial value that all keys share, converted for the model and the file's format."""
         if isinstance(self.value, dict) and model == "multi-register":
-            return [*self._by_name(reading, register_names(reading.history)).items()]
-        return _as_edn(self.value) if reading.form in OF_JEPSEN else _as_json(self.value)
+            return [*self._resolve_names(loaded, register_names(loaded.history)).items()]
+        return _as_edn(self.value) if loaded.form in JEPSEN_FORMATS else _as_json(self.value)
 
-    def _by_name(self, reading: formats.Reading, named: Collection[object]) -> dict[object, object]:
-        as_json = reading.form not in OF_JEPSEN
+    def _resolve_names(self, loaded: formats.LoadedHistory, known_names: Collection[object]) -> dict[object, object]:
+        as_json = loaded.form not in JEPSEN_FORMATS
         value = _as_json(self.value) if as_json else _as_edn(self.value)
-        return {_register(name, named, as_json): held for name, held in value.items()}
+        return {_resolve_name(name, known_names, as_json): initial for name, initial in value.items()}
 
 
-def read_initial_value(text: str, limits: FileLimits) -> InitialValue:
-    """Return the value in this text. Raises ModelError if it is neither JSON nor EDN, or nested too deeply."""
+def parse_initial_value(text: str, limits: FileLimits) -> InitialValue:
+    """Parse the argument of `--init`. Raises ModelError if it is neither JSON nor EDN, or nested too deeply."""
     if text == UNKNOWN:
         return InitialValue(text, None)
     raise_recursion_limit(limits, text.count("[") + text.count("{"))
@@ -75,25 +75,25 @@ def read_initial_value(text: str, limits: FileLimits) -> InitialValue:
     return InitialValue(text, value)
 
 
-def _parse_edn(text: str, mistake: str) -> Any:  # noqa: ANN401 - any EDN value
-    """Return the value of a text in EDN. Raises ModelError with the message `mistake` unless there is exactly one."""
+def _parse_edn(text: str, error_message: str) -> Any:  # noqa: ANN401 - any EDN value
+    """Parse exactly one EDN form, or raise ModelError with `error_message`."""
     try:
-        found = read_all(text) if text[:1] in EDN_BEGINS else []
+        forms = read_all(text) if text[:1] in EDN_FIRST_CHARACTERS else []
     except EdnError:
-        found = []
-    if len(found) != 1:
-        raise ModelError(mistake)
-    return found[0]
+        forms = []
+    if len(forms) != 1:
+        raise ModelError(error_message)
+    return forms[0]
 
 
-def _register(name: object, named: Collection[object], as_json: bool) -> object:
+def _resolve_name(name: object, known_names: Collection[object], as_json: bool) -> object:
     """Return the key or register that a string refers to, since JSON has neither keywords nor numbers as names."""
-    if not isinstance(name, str) or name in named:
+    if not isinstance(name, str) or name in known_names:
         return name
-    meant: list[object] = [int(name)] if name.isdecimal() and len(name) < LONGEST_NUMBER else []
+    candidates: list[object] = [int(name)] if name.isdecimal() and len(name) < INT64_DIGITS else []
     if not as_json:
-        meant.append(Word(f":{name.removeprefix(':')}"))
-    return next((one for one in meant if one in named), name)
+        candidates.append(Word(f":{name.removeprefix(':')}"))
+    return next((candidate for candidate in candidates if candidate in known_names), name)
 
 
 def _as_json(value: Any) -> Any:  # noqa: ANN401 - any EDN value

@@ -20,6 +20,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.models.model import Anomaly, ModelError
 
@@ -140,7 +141,7 @@ def _element_anomaly(name: Hashable, element: _ElementHistory) -> Anomaly:
     core = sorted({*element.adds, *element.removes, *hits, *misses}, key=_call_rank)
     last = max((op for op in core if op.returned), key=_return_rank)
     if last in misses:
-        sentence = f", but {format_value(name)} was present the whole time: a lost element"
+        sentence = add_label(f", but {format_value(name)} was present the whole time", AnomalyName.LOST_ELEMENT)
     elif last in hits:
         absence = describe_operation((misses or element.removes)[0])
         sentence = f", but {absence}, and nothing added it again: a resurrected element"

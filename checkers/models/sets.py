@@ -8,6 +8,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 from splitbrain.checkers.models.hints import (
     ElementPair,
     RemovalIndex,
@@ -195,12 +196,10 @@ def _lost_anomaly(read: Operation, lost: Sequence[_Presence], count: int) -> Ano
         names = ", ".join(format_value(span.element) for span in lost[:MAX_ELEMENTS_SHOWN])
         also = f" ({len(lost)} of {count} missing: {names}{', ...' if len(lost) > MAX_ELEMENTS_SHOWN else ''})"
     if first.add is None:
-        sentence = (
-            f", but {format_value(first.element)} was there initially, and nothing removed it{also}: a lost element"
-        )
-        return Anomaly((read,), read, sentence, (first.element,))
-    sentence = f" after {describe_operation(first.add)}, and nothing removed it{also}: a lost element"
-    return Anomaly((first.add, read), read, sentence, (first.element,))
+        sentence = f", but {format_value(first.element)} was there initially, and nothing removed it{also}"
+        return Anomaly((read,), read, add_label(sentence, AnomalyName.LOST_ELEMENT), (first.element,))
+    sentence = f" after {describe_operation(first.add)}, and nothing removed it{also}"
+    return Anomaly((first.add, read), read, add_label(sentence, AnomalyName.LOST_ELEMENT), (first.element,))
 
 
 def _presence_intervals(changes: Iterable[Operation], initial: frozenset[Hashable]) -> list[_Presence]:
@@ -314,7 +313,7 @@ def _vanished_anomaly(earlier: Operation, later: Operation, add: Operation | Non
     if add is None:
         return None
     description = f"process {earlier.process} had found {format_value(add.value)}"
-    sentence = f" after {description}, and nothing removed it: a lost element"
+    sentence = add_label(f" after {description}, and nothing removed it", AnomalyName.LOST_ELEMENT)
     return _make_anomaly((add, earlier, later), sentence, add.value)
 
 

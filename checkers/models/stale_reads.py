@@ -24,6 +24,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display import format_key, format_value
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 from splitbrain.checkers.models.model import Anomaly
 
 _call_rank, _return_rank = attrgetter("operation.call_rank"), attrgetter("operation.return_rank")
@@ -127,8 +128,9 @@ def as_anomaly(
     update = stale.overwritten.operation
     if update.f not in overwrites and op.f == update.f and op.status == "ok":
         return None  # two cas: the first is only known to have replaced the value
-    label = ": a stale read" if op.f in ("read", "get") else ""
-    sentence = f" after {describe_operation(update)}, and nothing wrote {value}{location} in between{label}"
+    sentence = f" after {describe_operation(update)}, and nothing wrote {value}{location} in between"
+    if op.f in ("read", "get"):
+        sentence = add_label(sentence, AnomalyName.STALE_READ)
     relaxed = update.f not in overwrites and not projection
     return Anomaly((update, op), op, sentence, projection, relaxed)
 

@@ -1,4 +1,4 @@
-"""An anomaly as a picture: its transactions from top to bottom, an arrow to the next, and one back to the first."""
+"""Draw an isolation anomaly: its transactions from top to bottom, joined into a cycle by dependency arrows."""
 
 from collections.abc import Iterator, Sequence
 from textwrap import shorten, wrap
@@ -6,7 +6,7 @@ from textwrap import shorten, wrap
 from splitbrain.checkers.result import MAX_ROWS, Dependency, IsolationAnomaly
 from splitbrain.checkers.svg.history import STYLE, WIDTH, escape
 
-_LEFT, _ARROW, _BOX, _GAP, _LINE, _CHARACTERS = 56, 96, 48, 48, 20, 115
+_LEFT, _ARROW_X, _BOX_HEIGHT, _GAP, _LINE_HEIGHT, _CHARACTERS_PER_LINE = 56, 96, 48, 48, 20, 115
 _STYLE = """
 .violation .transaction { fill: none; stroke: var(--ok, #2f6db3); stroke-width: 1.5 }
 .violation .dependency { fill: none; stroke: var(--bad, #c22f2f); stroke-width: 2 }
@@ -14,27 +14,28 @@ _STYLE = """
 """
 
 
-def cycle_svg(anomaly: IsolationAnomaly) -> str:
-    """Return an SVG document, which may also stand inside of a page."""
+def render_cycle_svg(anomaly: IsolationAnomaly) -> str:
+    """Return the anomaly as an SVG document, which can also be embedded in an HTML page."""
     parts: list[str] = []
     top = 0
-    for heading, cycle in _sections(anomaly):
-        for line in wrap(heading, _CHARACTERS):
-            top += _LINE
-            parts.append(_text(8, top, line, "verdict"))
-        top += _LINE // 2 + 4
-        names = [edge.before for edge in cycle] or [one.name for one in anomaly.window]
-        parts += _arrows(cycle[:MAX_ROWS], top, is_whole=len(cycle) <= MAX_ROWS)
+    for heading, cycle in _list_sections(anomaly):
+        for line in wrap(heading, _CHARACTERS_PER_LINE):
+            top += _LINE_HEIGHT
+            parts.append(_draw_text(8, top, line, "verdict"))
+        top += _LINE_HEIGHT // 2 + 4
+        names = [edge.before for edge in cycle] or [transaction.name for transaction in anomaly.window]
+        parts += _draw_dependencies(cycle[:MAX_ROWS], top, is_complete=len(cycle) <= MAX_ROWS)
         for name in names[:MAX_ROWS]:
-            parts += _box(anomaly, name, top)
-            top += _BOX + (_GAP if cycle else _LINE)
+            parts += _draw_transaction(anomaly, name, top)
+            top += _BOX_HEIGHT + (_GAP if cycle else _LINE_HEIGHT)
     label = escape(f"{anomaly.title}: {anomaly.sentence}")
     root = f'viewBox="0 0 {WIDTH} {top}" width="{WIDTH}" class="violation" role="img" aria-label="{label}"'
-    paper = f'<style>{STYLE}{_STYLE}</style><rect width="100%" height="100%" fill="var(--paper, #fff)"/>'
-    return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {root}>', paper, *parts, "</svg>", ""])
+    background = f'<style>{STYLE}{_STYLE}</style><rect width="100%" height="100%" fill="var(--paper, #fff)"/>'
+    return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {root}>', background, *parts, "</svg>", ""])
 
 
-def _sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Dependency]]]:
+def _list_sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Dependency]]]:
+    """Return the heading and the cycle of each section of the drawing. A proof by cases has one section per case."""
     if anomaly.cases:
         return [(f"{anomaly.title}, if {case.supposing}:", case.cycle) for case in anomaly.cases[:1]] + [
             (f"And if {case.supposing}:", case.cycle) for case in anomaly.cases[1:MAX_ROWS]
@@ -44,25 +45,30 @@ def _sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Dependency]
     return [(f"{anomaly.title}: {anomaly.sentence}", ())]
 
 
-def _box(anomaly: IsolationAnomaly, name: str, top: int) -> Iterator[str]:
-    yield f'<rect class="transaction" x="{_LEFT}" y="{top}" width="{WIDTH - _LEFT - 8}" height="{_BOX}" rx="6"/>'
-    yield _text(_LEFT + 12, top + 29, name, "name")
-    if (one := next((one for one in anomaly.window if one.name == name), None)) is not None:
-        yield _text(_ARROW + 88, top + 20, one.steps)
-        yield _text(_ARROW + 88, top + 38, one.origin, "minor")
+def _draw_transaction(anomaly: IsolationAnomaly, name: str, top: int) -> Iterator[str]:
+    yield f'<rect class="transaction" x="{_LEFT}" y="{top}" width="{WIDTH - _LEFT - 8}" height="{_BOX_HEIGHT}" rx="6"/>'
+    yield _draw_text(_LEFT + 12, top + 29, name, "name")
+    if (transaction := next((txn for txn in anomaly.window if txn.name == name), None)) is not None:
+        yield _draw_text(_ARROW_X + 88, top + 20, transaction.steps)
+        yield _draw_text(_ARROW_X + 88, top + 38, transaction.origin, "minor")
 
 
-def _arrows(cycle: Sequence[Dependency], top: int, is_whole: bool) -> Iterator[str]:
-    for place, edge in enumerate(cycle):
-        start = top + place * (_BOX + _GAP) + _BOX
-        if place + 1 < len(cycle) or not is_whole:
-            line, tip = f"v{_GAP - 8}", f"M{_ARROW},{start + _GAP}l-5,-10h10z"
+def _draw_dependencies(cycle: Sequence[Dependency], top: int, is_complete: bool) -> Iterator[str]:
+    """Yield a labelled arrow for each edge. If the cycle `is_complete`, the last arrow leads back to the first box."""
+    for index, edge in enumerate(cycle):
+        start = top + index * (_BOX_HEIGHT + _GAP) + _BOX_HEIGHT
+        if index + 1 < len(cycle) or not is_complete:
+            line, tip = f"v{_GAP - 8}", f"M{_ARROW_X},{start + _GAP}l-5,-10h10z"
         else:
-            line, tip = f"v{_GAP - 12}H20V{top + _BOX // 2}H{_LEFT - 8}", f"M{_LEFT},{top + _BOX // 2}l-10,-5v10z"
-        yield f'<path class="dependency" d="M{_ARROW},{start}{line}"/><path class="blocked" d="{tip}"/>'
-        yield _text(_ARROW + 12, start + 28, edge.kind, "verdict")
-        yield _text(_ARROW + 88, start + 28, edge.why)
+            line, tip = (
+                f"v{_GAP - 12}H20V{top + _BOX_HEIGHT // 2}H{_LEFT - 8}",
+                f"M{_LEFT},{top + _BOX_HEIGHT // 2}l-10,-5v10z",
+            )
+        yield f'<path class="dependency" d="M{_ARROW_X},{start}{line}"/><path class="blocked" d="{tip}"/>'
+        yield _draw_text(_ARROW_X + 12, start + 28, edge.kind, "verdict")
+        yield _draw_text(_ARROW_X + 88, start + 28, edge.why)
 
 
-def _text(x: int, y: int, text: str, kind: str = "") -> str:
-    return f'<text class="{kind}" x="{x}" y="{y}">{escape(shorten(text, _CHARACTERS, placeholder=" ..."))}</text>'
+def _draw_text(x: int, y: int, text: str, css_class: str = "") -> str:
+    content = escape(shorten(text, _CHARACTERS_PER_LINE, placeholder=" ..."))
+    return f'<text class="{css_class}" x="{x}" y="{y}">{content}</text>'

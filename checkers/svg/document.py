@@ -1,4 +1,4 @@
-"""A violation as an SVG document: why, the window and, for a register of unique values, the cycle of values."""
+"""Render a violation as SVG: its explanation, its operations and, for unique register values, the cycle of values."""
 
 from collections.abc import Iterator, Sequence
 from math import cos, pi, sin
@@ -13,14 +13,14 @@ from splitbrain.checkers.linearizability.counterexample.value_graph import (
     find_shortest_cycle,
 )
 from splitbrain.checkers.result import IsolationAnomaly, Violation
-from splitbrain.checkers.svg.cycle import cycle_svg
-from splitbrain.checkers.svg.history import STYLE, WIDTH, Drawing, escape, picture
+from splitbrain.checkers.svg.cycle import render_cycle_svg
+from splitbrain.checkers.svg.history import STYLE, WIDTH, Drawing, draw_counterexample, escape
 
 if TYPE_CHECKING:
     import networkx as nx
 
-MARGIN, LINE, CHARACTERS = 20, 20, 130
-RADIUS, NODE = 110, 28
+MARGIN, LINE_HEIGHT, CHARACTERS_PER_LINE = 20, 20, 130
+RADIUS, NODE_RADIUS = 110, 28
 CYCLE_STYLE = """
 .node { fill: var(--paper, #fff); stroke: var(--ink, #1c2733); stroke-width: 1.5 }
 .unwritten { stroke-dasharray: 4 3; stroke: var(--bad, #c22f2f) }
@@ -34,16 +34,16 @@ _MARKERS = "".join(
 )
 
 
-def svg(violation: Violation | IsolationAnomaly) -> str:
-    """Return the document."""
+def render_svg(violation: Violation | IsolationAnomaly) -> str:
+    """Return a standalone SVG document that shows the violation."""
     if isinstance(violation, IsolationAnomaly):
-        return cycle_svg(violation)
-    head = wrap(violation.sentence, CHARACTERS)
-    sentence = [_text(8, LINE * number, text, "verdict") for number, text in enumerate(head, 1)]
+        return render_cycle_svg(violation)
+    heading_lines = wrap(violation.sentence, CHARACTERS_PER_LINE)
+    sentence = [_draw_text(8, LINE_HEIGHT * number, text, "verdict") for number, text in enumerate(heading_lines, 1)]
     drawings = [
-        Drawing("\n".join(sentence), LINE * len(head) + 10),
-        picture(serialize_violation(violation)),
-        value_cycle(violation),
+        Drawing("\n".join(sentence), LINE_HEIGHT * len(heading_lines) + 10),
+        draw_counterexample(serialize_violation(violation)),
+        draw_value_cycle(violation),
     ]
     parts, height = [], 0
     for drawing in drawings:
@@ -54,56 +54,59 @@ def svg(violation: Violation | IsolationAnomaly) -> str:
     return "\n".join([root, f"<style>{STYLE}{CYCLE_STYLE}</style>", background, *parts, "</svg>", ""])
 
 
-def value_cycle(violation: Violation) -> Drawing:
-    """Return the values that would each have to come before the next, in a circle, or that nobody wrote.
+def draw_value_cycle(violation: Violation) -> Drawing:
+    """Draw the graph of register values, highlighting a precedence cycle and any value that was never written.
 
-    Return an empty drawing if there are none.
+    Return an empty drawing if the violation has neither.
     """
     graph = build_value_graph(add_writers(violation.window, violation.prefix, violation.judge), violation.judge)
     edges = find_shortest_cycle(graph) if graph is not None else ()
     if graph is None or (not edges and all(written for _, written in graph.nodes(data="written"))):
         return Drawing("", 0)
-    circle_height = 2 * (RADIUS + NODE + MARGIN)
-    parts = [f"<defs>{_MARKERS}</defs>", *_values(graph, edges)]
+    circle_height = 2 * (RADIUS + NODE_RADIUS + MARGIN)
+    parts = [f"<defs>{_MARKERS}</defs>", *_draw_value_graph(graph, edges)]
     parts += [
-        _text(MARGIN, circle_height + LINE * number, f"({number}) {edge.before} before {edge.after}: {edge}")
+        _draw_text(
+            MARGIN, circle_height + LINE_HEIGHT * number, f"({number}) {edge.before} before {edge.after}: {edge}"
+        )
         for number, edge in enumerate(edges, 1)
     ]
-    return Drawing("\n".join(parts), circle_height + LINE * (len(edges) + 1))
+    return Drawing("\n".join(parts), circle_height + LINE_HEIGHT * (len(edges) + 1))
 
 
-def _values(graph: "nx.DiGraph[str]", edges: Sequence[Edge]) -> Iterator[str]:
-    """The values in a circle, those of the cycle first and in its order."""
+def _draw_value_graph(graph: "nx.DiGraph[str]", edges: Sequence[Edge]) -> Iterator[str]:
+    """Yield the edges and nodes of the graph, laid out on an ellipse that begins with the values of the cycle."""
     order = list(dict.fromkeys([*(edge.before for edge in edges), *graph]))
     angle = 2 * pi / len(order)
-    at = {
+    centres = {
         value: (
             WIDTH / 2 - RADIUS * 1.6 * cos(angle * number),
-            NODE + RADIUS + MARGIN - RADIUS * sin(angle * number),
+            NODE_RADIUS + RADIUS + MARGIN - RADIUS * sin(angle * number),
         )
         for number, value in enumerate(order)
     }
     numbers = {(edge.before, edge.after): number for number, edge in enumerate(edges, 1)}
     for before, after in sorted(graph.edges, key=lambda edge: edge in numbers):
-        yield _arrow(at[before], at[after], numbers.get((before, after)))
-    for value, (x, y) in at.items():
-        kind = "node" if graph.nodes[value]["written"] else "node unwritten"
-        yield f'<circle class="{kind}" cx="{x:.0f}" cy="{y:.0f}" r="{NODE}"/>'
-        yield _text(x, y + 5, value if len(value) <= 7 else f"{value[:6]}...", anchor="middle")
+        yield _draw_arrow(centres[before], centres[after], numbers.get((before, after)))
+    for value, (x, y) in centres.items():
+        css_class = "node" if graph.nodes[value]["written"] else "node unwritten"
+        yield f'<circle class="{css_class}" cx="{x:.0f}" cy="{y:.0f}" r="{NODE_RADIUS}"/>'
+        yield _draw_text(x, y + 5, value if len(value) <= 7 else f"{value[:6]}...", anchor="middle")
 
 
-def _arrow(start: tuple[float, float], end: tuple[float, float], number: int | None) -> str:
-    """A bent arrow from one circle to another, with its number if it is part of the cycle."""
+def _draw_arrow(start: tuple[float, float], end: tuple[float, float], number: int | None) -> str:
+    """Return a curved arrow between two nodes. `number` is its position in the cycle, or None if it is not in it."""
     (x1, y1), (x2, y2) = start, end
     length = max(1.0, ((x2 - x1) ** 2 + (y2 - y1) ** 2) ** 0.5)
     dx, dy = (x2 - x1) / length, (y2 - y1) / length
     bend_x, bend_y = (x1 + x2) / 2 - dy * 30, (y1 + y2) / 2 + dx * 30
+    css_class = "edge" if number is None else "cycle"
     line = (
-        f'<path class="{"edge" if number is None else "cycle"}" d="M{x1 + dx * NODE:.0f} {y1 + dy * NODE:.0f}'
-        f'Q{bend_x:.0f} {bend_y:.0f} {x2 - dx * NODE:.0f} {y2 - dy * NODE:.0f}"/>'
+        f'<path class="{css_class}" d="M{x1 + dx * NODE_RADIUS:.0f} {y1 + dy * NODE_RADIUS:.0f}'
+        f'Q{bend_x:.0f} {bend_y:.0f} {x2 - dx * NODE_RADIUS:.0f} {y2 - dy * NODE_RADIUS:.0f}"/>'
     )
-    return line if number is None else line + _text(bend_x, bend_y, str(number))
+    return line if number is None else line + _draw_text(bend_x, bend_y, str(number))
 
 
-def _text(x: float, y: float, text: str, kind: str = "", anchor: str = "start") -> str:
-    return f'<text class="{kind}" x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}">{escape(text)}</text>'
+def _draw_text(x: float, y: float, text: str, css_class: str = "", anchor: str = "start") -> str:
+    return f'<text class="{css_class}" x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}">{escape(text)}</text>'

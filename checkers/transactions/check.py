@@ -1,7 +1,7 @@
 """Decide which isolation levels a history of transactions satisfies, from the strongest down.
 
-A level holds once an order of the transactions was replayed, and then so do all that it implies. It is ruled out by an
-anomaly, whose every sentence was checked against the recorded operations. Anything else is undecided.
+A level holds once an order of the transactions has been replayed, and so do all levels that it implies. A level is
+ruled out by an anomaly whose proof has been verified against the recorded operations. Any other level is undecided.
 """
 
 from collections.abc import Sequence
@@ -18,154 +18,164 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
 from splitbrain.checkers.models.type_mismatch import MistypedReply
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
-from splitbrain.checkers.transactions.anomalies import Proofs, of_corrupt_read
+from splitbrain.checkers.transactions.anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.kernels.dependencies import RW
 from splitbrain.checkers.transactions.levels import (
-    CYCLES,
+    CYCLE_NAMES,
     LEVELS,
     READ_UNCOMMITTED,
     STRICT_SERIALIZABLE,
     Level,
-    level_named,
+    get_level,
 )
 from splitbrain.checkers.transactions.table import Transactions, require_budget
 
 ENGINE = "transactions"
-SEARCH_STEPS, SEARCH_STEPS_MORE = 1_000_000, 500  # for one level; per transaction
-_SHARE = 0.2  # of the time that is left, for the search of a level that nobody asked about
+SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget of the search, for each level
+_SEARCH_TIME_SHARE = 0.2  # of the remaining time, for a search that does not get the whole budget
 
 
 def check_isolation(
-    history: History, model: str, isolation: str | None, meter: Meter, loops: Backend | None = None
+    history: History, model: str, isolation: str | None, meter: Meter, backend: Backend | None = None
 ) -> Result:
-    """Return whether the history satisfies the level, by default the strongest. Raises ModelError.
+    """Check whether the history satisfies an isolation level, by default the strongest. Raises ModelError.
 
-    O(n) for lists, unless appends that nobody read must be put in order for snapshot isolation.
+    O(n) for lists, unless snapshot isolation requires ordering appends that no transaction read.
     """
-    asked = STRICT_SERIALIZABLE if isolation is None else level_named(isolation)
-    loops = loops or (load_numba_backend() if len(history) >= JIT_MIN_OPERATIONS else None) or get_python_backend()
+    requested = STRICT_SERIALIZABLE if isolation is None else get_level(isolation)
+    backend = backend or (load_numba_backend() if len(history) >= JIT_MIN_OPERATIONS else None) or get_python_backend()
     unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
-        transactions = Transactions(history, model == LIST_APPEND, loops, meter)
-    except BudgetExceededError as spent:
-        return replace(unknown, reason=f"{spent} before the dependencies were known")
+        transactions = Transactions(history, model == LIST_APPEND, backend, meter)
+    except BudgetExceededError as error:
+        return replace(unknown, reason=f"{error} before the dependencies were known")
     table = transactions.table
     if not any(table.status[owner] == OK for owner in table.transaction):
         return replace(unknown, reason="no transaction succeeded")
-    return _Findings(transactions, asked, meter).result(unknown)
+    return _LevelChecker(transactions, requested, meter).build_result(unknown)
 
 
 def with_corrupt_read(
     result: Result, history: History, model: Model, isolation: str | None, reply: MistypedReply
 ) -> Result:
     """Return the result of a history with a corrupt read, given its result without that read."""
-    name, asked = built_in_name(model), STRICT_SERIALIZABLE if isolation is None else level_named(isolation)
-    garbage = of_corrupt_read(history, name == LIST_APPEND, reply)
-    anomalies = _one_of_each([garbage, *(result.isolation.anomalies if result.isolation else ())])
-    return _invalid(history, Isolation(model=name, level=asked.name, strongest=[], undecided=[], anomalies=anomalies))
+    name, requested = built_in_name(model), STRICT_SERIALIZABLE if isolation is None else get_level(isolation)
+    garbage = explain_corrupt_read(history, name == LIST_APPEND, reply)
+    anomalies = _deduplicate_anomalies([garbage, *(result.isolation.anomalies if result.isolation else ())])
+    return _build_invalid_result(
+        history, Isolation(model=name, level=requested.name, strongest=[], undecided=[], anomalies=anomalies)
+    )
 
 
-def _invalid(history: History, isolation: Isolation) -> Result:
+def _build_invalid_result(history: History, isolation: Isolation) -> Result:
     anomaly = isolation.violation
     assert anomaly is not None, "the level is ruled out"
     reason = f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}. {isolation.summary}."
     return Result(verdict=Verdict.INVALID, reason=reason, engine=ENGINE, operations=len(history), isolation=isolation)
 
 
-class _Findings:
-    def __init__(self, transactions: Transactions, asked: Level, meter: Meter) -> None:
-        self._transactions, self._asked, self._meter = transactions, asked, meter
-        self._proofs = Proofs(transactions)
-        self._anomalies = list(self._proofs.of_flaws())
+class _LevelChecker:
+    """Decides every level on construction, collecting a witness or an anomaly for each."""
+
+    def __init__(self, transactions: Transactions, requested: Level, meter: Meter) -> None:
+        self._transactions, self._requested, self._meter = transactions, requested, meter
+        self._proofs = ProofBuilder(transactions)
+        self._anomalies = list(self._proofs.explain_flawed_reads())
         self._witnesses: dict[Level, tuple[Integers, Integers]] = {}
-        self._given_up: dict[Level, str] = {}
+        self._budget_errors: dict[Level, str] = {}
         for level in LEVELS:
-            # The first graph has the cycles of all levels, which are worth knowing of beside a flawed read.
-            if self._is_open(READ_UNCOMMITTED if level is STRICT_SERIALIZABLE else level):
+            # The first graph has the cycles of all levels, which are worth reporting even after a flawed read.
+            if self._is_undecided(READ_UNCOMMITTED if level is STRICT_SERIALIZABLE else level):
                 try:
                     self._decide(level)
-                except BudgetExceededError as spent:
-                    self._given_up[level] = str(spent)
-        may_have_failed = any(status != OK for status in transactions.loops.writable_view(transactions.table.status))
-        if not self._witnesses and (self._is_open(READ_UNCOMMITTED) or may_have_failed):
+                except BudgetExceededError as error:
+                    self._budget_errors[level] = str(error)
+        may_have_failed = any(status != OK for status in transactions.backend.writable_view(transactions.table.status))
+        if not self._witnesses and (self._is_undecided(READ_UNCOMMITTED) or may_have_failed):
             try:
                 self._allow_dirty_reads()
-            except BudgetExceededError as spent:
-                self._given_up[READ_UNCOMMITTED] = str(spent)
+            except BudgetExceededError as error:
+                self._budget_errors[READ_UNCOMMITTED] = str(error)
 
     def _allow_dirty_reads(self) -> None:
         """Decide read-uncommitted again, ignoring the writes that may have been rolled back after they were read."""
         level, clean = READ_UNCOMMITTED, self._transactions
         self._anomalies = [
-            msgspec.structs.replace(one, rules_out=[name for name in one.rules_out if name != level.name])
-            for one in self._anomalies
+            msgspec.structs.replace(anomaly, rules_out=[name for name in anomaly.rules_out if name != level.name])
+            for anomaly in self._anomalies
         ]
-        self._transactions = Transactions(clean.history, clean.table.are_lists, clean.loops, self._meter, dirty=True)
-        self._proofs = Proofs(self._transactions)
-        self._anomalies += self._proofs.of_flaws(level)
-        if self._is_open(level):
+        self._transactions = Transactions(clean.history, clean.table.are_lists, clean.backend, self._meter, dirty=True)
+        self._proofs = ProofBuilder(self._transactions)
+        self._anomalies += self._proofs.explain_flawed_reads(level)
+        if self._is_undecided(level):
             self._decide(level)
 
-    def _is_open(self, level: Level) -> bool:
+    def _is_undecided(self, level: Level) -> bool:
         holds = any(stronger.implies(level) for stronger in self._witnesses)
         return not holds and not any(level.name in anomaly.rules_out for anomaly in self._anomalies)
 
     def _decide(self, level: Level) -> None:
+        """Find an anomaly or a witness for the level. Raises BudgetExceededError."""
         require_budget(self._meter)
         graph = LevelGraph(self._transactions, level)
         if graph.has_cycle:
-            pairs = graph.cycles_of_two() if level is STRICT_SERIALIZABLE else []
-            self._anomalies += [*map(self._proofs.of_cycle, pairs)] or [self._proofs.of_cycle(*graph.shortest_cycle())]
-        # In a serial order, appends that nobody read may stand in any order.
+            pairs = graph.find_two_cycles() if level is STRICT_SERIALIZABLE else []
+            self._anomalies += [*map(self._proofs.explain_cycle, pairs)] or [
+                self._proofs.explain_cycle(*graph.find_shortest_cycle())
+            ]
+        # In a serial order, appends that no transaction read may come in any order.
         must_order_writes = level.snapshots if self._transactions.table.are_lists else level.last_kind == RW
-        if self._is_open(level) and must_order_writes:
-            from splitbrain.checkers.transactions.version_order import Search
+        if self._is_undecided(level) and must_order_writes:
+            from splitbrain.checkers.transactions.version_order import VersionOrderSearch
 
-            if cycles := Search(graph, self._allowance(level)).refutation():
-                self._anomalies.append(self._proofs.of_cases(cycles))
-        if self._is_open(level) and (level is not READ_UNCOMMITTED or self._transactions.is_dirty):
-            self._witnesses[level] = graph.replayed()
+            if cycles := VersionOrderSearch(graph, self._create_search_meter(level)).find_unavoidable_cycles():
+                self._anomalies.append(self._proofs.explain_cases(cycles))
+        if self._is_undecided(level) and (level is not READ_UNCOMMITTED or self._transactions.is_dirty):
+            self._witnesses[level] = graph.replay_order()
 
-    def _allowance(self, level: Level) -> Meter:
-        """Return the meter of a search. The level that was asked about may use all of a budget that the user set."""
-        meter, steps = self._meter, SEARCH_STEPS + SEARCH_STEPS_MORE * len(self._transactions.history)
-        if level is self._asked and (meter.budget.seconds is not None or meter.budget.steps is not None):
+    def _create_search_meter(self, level: Level) -> Meter:
+        """Return the meter for a search. The requested level may use the whole budget, if the user set one."""
+        meter, steps = self._meter, SEARCH_STEPS + SEARCH_STEPS_PER_TRANSACTION * len(self._transactions.history)
+        if level is self._requested and (meter.budget.seconds is not None or meter.budget.steps is not None):
             return meter
-        return meter.part(steps=meter.at_most(steps), share=_SHARE)
+        return meter.part(steps=meter.at_most(steps), share=_SEARCH_TIME_SHARE)
 
-    def result(self, unknown: Result) -> Result:
-        asked, history = self._asked, self._transactions.history
-        found = Isolation(
+    def build_result(self, unknown: Result) -> Result:
+        """Return the result for the requested level. `unknown` supplies the fields that all verdicts share."""
+        requested, history = self._requested, self._transactions.history
+        isolation = Isolation(
             model=LIST_APPEND if self._transactions.table.are_lists else RW_REGISTER,
-            level=asked.name,
+            level=requested.name,
             strongest=[level.name for level in self._witnesses],
-            undecided=[level.name for level in LEVELS if self._is_open(level)],
-            anomalies=_one_of_each(self._anomalies),
+            undecided=[level.name for level in LEVELS if self._is_undecided(level)],
+            anomalies=_deduplicate_anomalies(self._anomalies),
         )
-        unknown = replace(unknown, isolation=found)
-        if found.violation is not None:
-            return _invalid(history, found)
-        level = next((level for level in self._witnesses if level.implies(asked)), None)
+        unknown = replace(unknown, isolation=isolation)
+        if isolation.violation is not None:
+            return _build_invalid_result(history, isolation)
+        level = next((level for level in self._witnesses if level.implies(requested)), None)
         if level is None:
-            reason = f"{asked.name} is undecided: {self._given_up[asked]}; a longer time limit may decide it"
-            return replace(unknown, reason=f"{reason}. {found.summary}.")
-        schedule, commits = map(self._transactions.loops.to_words, self._witnesses[level])
+            reason = (
+                f"{requested.name} is undecided: {self._budget_errors[requested]}; a longer time limit may decide it"
+            )
+            return replace(unknown, reason=f"{reason}. {isolation.summary}.")
+        schedule, commits = map(self._transactions.backend.to_words, self._witnesses[level])
         order = "snapshots and commits" if level.snapshots else "serial order" if level.last_kind == RW else "commits"
-        reason = f"{asked.name}, {len(history)} transaction{'s' * (len(history) != 1)} ({order} replayed)"
-        if level is not STRICT_SERIALIZABLE or level is not asked:
-            reason += f". {found.summary}."
+        reason = f"{requested.name}, {len(history)} transaction{'s' * (len(history) != 1)} ({order} replayed)"
+        if level is not STRICT_SERIALIZABLE or level is not requested:
+            reason += f". {isolation.summary}."
         return replace(unknown, verdict=Verdict.VALID, reason=reason, witness=history.at(commits), schedule=schedule)
 
 
-def _one_of_each(anomalies: Sequence[IsolationAnomaly]) -> list[IsolationAnomaly]:
-    """Return one anomaly of each name, the gravest first."""
+def _deduplicate_anomalies(anomalies: Sequence[IsolationAnomaly]) -> list[IsolationAnomaly]:
+    """Return one anomaly of each name, the most severe first."""
 
-    def gravity(anomaly: IsolationAnomaly) -> tuple[int, bool, int]:
-        rank = next((place for place, name in enumerate(CYCLES) if anomaly.rule.startswith(name)), -1)
+    def severity(anomaly: IsolationAnomaly) -> tuple[int, bool, int]:
+        rank = next((index for index, name in enumerate(CYCLE_NAMES) if anomaly.rule.startswith(name)), -1)
         return -len(anomaly.rules_out), bool(anomaly.cases), rank
 
-    found: dict[str, IsolationAnomaly] = {}
-    for anomaly in sorted(anomalies, key=gravity):
-        found.setdefault(anomaly.rule, anomaly)
-    return list(found.values())
+    by_rule: dict[str, IsolationAnomaly] = {}
+    for anomaly in sorted(anomalies, key=severity):
+        by_rule.setdefault(anomaly.rule, anomaly)
+    return list(by_rule.values())

@@ -11,7 +11,7 @@ WriteOrder = tuple[int, int]
 
 
 class Link(NamedTuple):
-    """An edge between two transactions, the steps that cause it, and the order of writes that it supposes, if any."""
+    """An edge between two transactions, the steps that cause it, and the order of writes that it assumes, if any."""
 
     before: int
     after: int
@@ -19,16 +19,16 @@ class Link(NamedTuple):
     key: int = NONE
     before_step: int = NONE
     after_step: int = NONE
-    supposes: WriteOrder | None = None
+    assumed_order: WriteOrder | None = None
 
 
 Cycle = Sequence[Link]
 
 
 class Level(NamedTuple):
-    """A level forbids cycles of dependencies up to `last_kind` (ww, wr, rw) and of its order in `time`.
+    """An isolation level. It forbids cycles of dependencies up to `last_kind` (ww, wr, rw) and of `time` edges.
 
-    With `snapshots`, it allows those that have two rw in a row.
+    With `snapshots`, it allows cycles that have two consecutive rw edges.
     """
 
     name: str
@@ -55,21 +55,21 @@ LEVELS = (
     READ_COMMITTED := Level("read-committed", WR),
     READ_UNCOMMITTED := Level("read-uncommitted", WW),
 )
-"""Each stands before all that it implies."""
+"""Each level precedes all levels that it implies."""
 
-CYCLES = ("G0", "G1c", "lost-update", "G-single", "G-nonadjacent", "G2-item")
-"""The gravest first."""
+CYCLE_NAMES = ("G0", "G1c", "lost-update", "G-single", "G-nonadjacent", "G2-item")
+"""The most severe first."""
 
 
-def level_named(name: str) -> Level:
-    """Raises ModelError for an unknown name."""
+def get_level(name: str) -> Level:
+    """Return the isolation level with this name. Raises ModelError if there is none."""
     for level in LEVELS:
         if level.name == name:
             return level
     raise ModelError(f"no isolation level named {name!r}; there are {', '.join(level.name for level in LEVELS)}")
 
 
-def name_of(cycle: Cycle) -> str:
+def classify_cycle(cycle: Cycle) -> str:
     """Return Elle's name of a cycle, without `-process` or `-realtime`."""
     kinds = [link.kind for link in cycle]
     if RW not in kinds:
@@ -82,8 +82,8 @@ def name_of(cycle: Cycle) -> str:
 
 
 def common_name(cycle: Cycle) -> str:
-    """Return what people call a cycle, or "" if it has no such name."""
-    kinds, name = sorted(link.kind for link in cycle), name_of(cycle)
+    """Return the informal name of a cycle, such as "write skew", or "" if it has none."""
+    kinds, name = sorted(link.kind for link in cycle), classify_cycle(cycle)
     if kinds == [WR, RW]:
         return "non-repeatable read" if cycle[0].key == cycle[1].key else "read skew"
     if kinds == [WR, WR, RW, RW] and name == "G-nonadjacent":
@@ -96,9 +96,13 @@ def common_name(cycle: Cycle) -> str:
 
 
 def _has_adjacent_rw(cycle: Cycle) -> bool:
-    return any(link.kind == cycle[place - 1].kind == RW for place, link in enumerate(cycle))
+    return any(link.kind == cycle[index - 1].kind == RW for index, link in enumerate(cycle))
 
 
 def _is_lost_update(cycle: Cycle) -> bool:
-    """Two rw on one key are one too: both write it, so whichever did so first, there is a ww beside one of them."""
+    """Return whether the cycle is a ww and an rw edge, or two rw edges, on one key.
+
+    In the second case both transactions write the key, so in either order a ww edge runs parallel to one of the rw
+    edges.
+    """
     return sorted(link.kind for link in cycle) in ([WW, RW], [RW, RW]) and cycle[0].key == cycle[1].key

@@ -1,4 +1,4 @@
-"""A history of transactions as a table of integers, and what its reads reveal."""
+"""Encode a history of transactions as a table of integers, and infer its versions and dependencies."""
 
 from array import array
 
@@ -15,7 +15,7 @@ from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
 from splitbrain.checkers.transactions.kernels import dependencies, json_scan
 from splitbrain.checkers.transactions.kernels.dependencies import (
-    FLAWS,
+    FLAW_COUNT,
     NONE,
     READ,
     UNANSWERED,
@@ -25,65 +25,69 @@ from splitbrain.checkers.transactions.kernels.dependencies import (
     Versions,
 )
 
-_WORDS_A_STEP = 40  # about what the table, the dependencies and one graph take
-_EDGES_A_STEP = 3
+_WORDS_PER_STEP = 40  # approximate memory for the table, the dependencies and one graph
+_EDGES_PER_STEP = 3
 
 
 def require_budget(meter: Meter, size: int = 0) -> None:
-    """Raise BudgetExceededError if time is over, or if so many more bytes are too many."""
+    """Raise BudgetExceededError if the time is up, or if `size` more bytes exceed the memory budget."""
     if not (meter.spend(0, size) and meter.read_clock()):
         raise BudgetExceededError(meter.exhausted)
 
 
 class Transactions:
-    """A history with its table, versions and dependencies. Raises ModelError if it cannot be judged, or
-    BudgetExceededError.
+    """A history with its table, versions and dependencies. Raises ModelError or BudgetExceededError.
 
-    If `dirty`, they are those of read-uncommitted, where a read does not prove that its writer committed. So every
-    transaction without an answer counts as failed, which leaves the fewest dependencies.
+    If `dirty`, they are inferred for read-uncommitted, where a read does not prove that its writer committed. Every
+    indeterminate transaction then counts as failed, which leaves the fewest dependencies.
     """
 
-    def __init__(self, history: History, are_lists: bool, loops: Backend, meter: Meter, dirty: bool = False) -> None:
-        self.history, self.loops, self.is_dirty = history, loops, dirty
+    def __init__(self, history: History, are_lists: bool, backend: Backend, meter: Meter, dirty: bool = False) -> None:
+        self.history, self.backend, self.is_dirty = history, backend, dirty
         self._steps: dict[int, list[TransactionStep]] = {}
-        scanned = _scanned(history, loops) if are_lists else None
-        self.table = table = scanned or _tabulated(history, are_lists, loops, meter)
-        require_budget(meter, loops.word_bytes * (_WORDS_A_STEP * len(table.key) + len(table.values)))
+        scanned = _scan_table(history, backend) if are_lists else None
+        self.table = table = scanned or _build_table(history, are_lists, backend, meter)
+        require_budget(meter, backend.word_bytes * (_WORDS_PER_STEP * len(table.key) + len(table.values)))
         for transaction in interruptible(range(len(history) if dirty else 0)):
             if table.status[transaction] == INFO:
                 table.status[transaction] = FAIL
-        self._require_unique(*loops.compile(dependencies.resolve)(table, dirty))
-        sizes = *[len(table.key)] * 5, table.keys, len(history), FLAWS, FLAWS
-        self.versions = Versions(*(loops.filled(size, NONE) for size in sizes))
-        for infer in (dependencies.link_own_writes, dependencies.find_internal):
+        self._require_unique(*backend.compile(dependencies.resolve_writers)(table, dirty))
+        sizes = *[len(table.key)] * 5, table.keys, len(history), FLAW_COUNT, FLAW_COUNT
+        self.versions = Versions(*(backend.filled(size, NONE) for size in sizes))
+        for infer in (dependencies.link_own_writes, dependencies.flag_internal_reads):
             require_budget(meter)
-            loops.compile(infer)(table, self.versions)
+            backend.compile(infer)(table, self.versions)
         for examine in (dependencies.examine_reads, dependencies.order_versions):
             require_budget(meter)
-            loops.compile(examine)(table, self.versions, dirty)
-        self.dependencies = self._dependencies()
+            backend.compile(examine)(table, self.versions, dirty)
+        self.dependencies = self._infer_dependencies()
 
-    def _dependencies(self) -> Dependencies:
-        loops, table, versions = self.loops, self.table, self.versions
-        found = Dependencies(*(loops.filled(_EDGES_A_STEP * len(table.key), 0) for _ in Dependencies._fields))
-        first_reader = loops.filled(table.keys, NONE)
-        count = loops.compile(dependencies.of_reads)(table, versions, found, first_reader)
-        count = loops.compile(dependencies.of_unordered)(table, versions, found, first_reader, count)
+    def _infer_dependencies(self) -> Dependencies:
+        backend, table, versions = self.backend, self.table, self.versions
+        edges = Dependencies(*(backend.filled(_EDGES_PER_STEP * len(table.key), 0) for _ in Dependencies._fields))
+        first_reader = backend.filled(table.keys, NONE)
+        count = backend.compile(dependencies.infer_from_reads)(table, versions, edges, first_reader)
+        count = backend.compile(dependencies.infer_from_unordered_writes)(table, versions, edges, first_reader, count)
         if not table.are_lists:
-            count = loops.compile(dependencies.of_overwrites)(table, versions, found, count)
-        return Dependencies(*(column[:count] for column in found))
+            count = backend.compile(dependencies.infer_from_overwrites)(table, versions, edges, count)
+        return Dependencies(*(column[:count] for column in edges))
 
     def _require_unique(self, first: int, second: int) -> None:
+        """Raise ModelError about two steps that write the same value to a key, unless they are NONE."""
         if first != NONE:
-            here, there = (self.history.where(self.operation(self.owner(step))) for step in (second, first))
+            second_location, first_location = (
+                self.history.where(self.operation(self.owner(step))) for step in (second, first)
+            )
             _, key, value = self.step(second)
-            other = "" if self.table.are_lists else ", or use the model multi-register"
+            alternative = "" if self.table.are_lists else ", or use the model multi-register"
             raise ModelError(
-                f"{here}: {format_value(value)} is written to {format_value(key)} twice, first at {there}, so no read tells the two "
-                f"apart; write each value to a key only once{other}"
+                f"{second_location}: {format_value(value)} is written to {format_value(key)} twice, "
+                f"first at {first_location}, so no read can tell the two apart; "
+                f"write each value to a key only once{alternative}"
             )
 
     def owner(self, step: int) -> int:
+        """Return the transaction that a step belongs to."""
         return int(self.table.transaction[step])
 
     def operation(self, transaction: int) -> Operation:
@@ -100,25 +104,25 @@ class Transactions:
         return self.steps(transaction)[int(step - self.table.first_step[transaction])]
 
 
-def _scanned(history: History, loops: Backend) -> Table | None:
-    """Return the table of a history whose values are still text, if they are simple enough."""
+def _scan_table(history: History, backend: Backend) -> Table | None:
+    """Build the table from undecoded JSON with the compiled scanner. Return None if that fast path does not apply."""
     operations = history.operations
-    if not (loops.compiled and isinstance(operations, RecordedOperations)):
+    if not (backend.compiled and isinstance(operations, RecordedOperations)):
         return None
     recording, texts = operations.recording, operations.recording.table
     if not isinstance(texts, LazyJsonTable) or recording.key is not None:
         return None
     columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
-    recorded = json_scan.Recorded(loops.view_bytes(texts.text), *map(loops.array, columns))
+    recorded = json_scan.RecordedColumns(backend.view_bytes(texts.text), *map(backend.array, columns))
     count, steps, values = len(history), len(texts.text) // 8 + 1, len(texts.text) // 2  # unused pages cost nothing
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
-    table = Table(True, 0, loops.array(history.columns.events), *(loops.filled(size, 0) for size in sizes))
-    steps = loops.compile(json_scan.scan)(recorded, table)
+    table = Table(True, 0, backend.array(history.columns.events), *(backend.filled(size, 0) for size in sizes))
+    steps = backend.compile(json_scan.scan_transactions)(recorded, table)
     if steps == NONE:
         return None
-    loops.compile(json_scan.renumber)(table.process)
+    backend.compile(json_scan.renumber)(table.process)
     return table._replace(
-        keys=loops.compile(json_scan.renumber)(table.key[:steps]),
+        keys=backend.compile(json_scan.renumber)(table.key[:steps]),
         transaction=table.transaction[:steps],
         action=table.action[:steps],
         key=table.key[:steps],
@@ -126,28 +130,29 @@ def _scanned(history: History, loops: Backend) -> Table | None:
     )
 
 
-def _tabulated(history: History, are_lists: bool, loops: Backend, meter: Meter) -> Table:
+def _build_table(history: History, are_lists: bool, backend: Backend, meter: Meter) -> Table:
+    """Build the table from decoded operations. Raises ModelError for a malformed transaction."""
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
     first_step, first_value = array("q", [0]), array("q", [0])
     processes, keys, numbers = Interner(), Interner(), Interner()
-    for place, operation in enumerate(history):
+    for index, operation in enumerate(history):
         require_budget(meter)
         try:
             steps = parse_transaction(operation, are_lists)
         except ModelError as error:
             raise ModelError(f"{history.where(operation)}: {error}") from None
         for name, target, value in steps:
-            does = WRITE if name != "r" else UNANSWERED if value is UNSET else READ
-            if does == READ and are_lists:
+            step_action = WRITE if name != "r" else UNANSWERED if value is UNSET else READ
+            if step_action == READ and are_lists:
                 values.extend(map(numbers.__getitem__, value))
-            elif does == WRITE or (does == READ and value is not None):
+            elif step_action == WRITE or (step_action == READ and value is not None):
                 values.append(numbers[value])
-            transaction.append(place)
-            action.append(does)
+            transaction.append(index)
+            action.append(step_action)
             key.append(keys[operation.key, target])
             first_value.append(len(values))
         status.append(TYPES[operation.status])
         process.append(processes[operation.process])
         first_step.append(len(key))
     columns = history.columns.events, status, process, first_step, transaction, action, key, first_value, values
-    return Table(are_lists, len(keys), *map(loops.array, columns))
+    return Table(are_lists, len(keys), *map(backend.array, columns))

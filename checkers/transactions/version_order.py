@@ -1,10 +1,11 @@
-"""Put in order the writes that no read orders. That is NP-complete, so the search is bounded by a meter.
+"""Search for an order of the writes that no read orders. The problem is NP-complete, so a meter bounds the search.
 
-Of two writers of a key, one commits before the other takes its snapshot, and whoever read the earlier value precedes
-the later one. The search keeps a topological order of the graph, and looks only at neighbouring writes for which that
-order says otherwise. If one way to order them closes a cycle, the other is forced. Once nothing more is forced, it
-guesses. If both ways close cycles, it reverses the latest guess that these rest on and keeps all unrelated ones
-(Ginsberg's dynamic backtracking), so that distant parts of a history do not multiply each other's work.
+Of two writers of a key, one commits before the other takes its snapshot, and every reader of the earlier value precedes
+the later writer. The search maintains a topological order of the graph, and examines only adjacent writes for which
+that order violates this rule. If one way to order them closes a cycle, the other is forced. Once nothing more is
+forced, the search guesses. If both ways close cycles, it reverses the latest guess that those cycles depend on and
+keeps all unrelated guesses (Ginsberg's dynamic backtracking), so that distant parts of a history do not multiply each
+other's work.
 """
 
 from collections import defaultdict, deque
@@ -23,24 +24,30 @@ _Trail = dict[int, tuple[int | Link, int]]  # for each node: the edge that it wa
 
 @dataclass(frozen=True, eq=False, slots=True)
 class _Reason:
-    """Why two writes are in their order: the guesses that this rests on, the cycle otherwise, and further reasons."""
+    """The justification for an order of two writes.
+
+    `guesses` are the guesses that it depends on, `path` is the cycle that the opposite order would close, and
+    `premises` justify the assumed edges of that cycle.
+    """
 
     guesses: frozenset[int]
     path: Path = ()
     premises: Sequence["_Reason"] = ()
 
 
-class Search:
+class VersionOrderSearch:
+    """Reorders the nodes of an acyclic `LevelGraph` in place until the writes of every key are ordered."""
+
     def __init__(self, graph: LevelGraph, meter: Meter) -> None:
         self._graph, self._meter, self._width = graph, meter, graph.edges.width
-        loops, table, versions = graph.transactions.loops, graph.transactions.table, graph.transactions.versions
-        self._order, self._place = loops.writable_view(graph.order), loops.writable_view(graph.place)
-        self._known = [loops.writable_view(column) for column in graph.edges[1:]]
-        self._transaction, self._key = loops.writable_view(table.transaction), loops.writable_view(table.key)
-        self._first_step = loops.writable_view(table.first_step)
+        backend, table, versions = graph.transactions.backend, graph.transactions.table, graph.transactions.versions
+        self._order, self._position = backend.writable_view(graph.order), backend.writable_view(graph.position)
+        self._edge_columns = [backend.writable_view(column) for column in graph.edges[1:]]
+        self._transaction, self._key = backend.writable_view(table.transaction), backend.writable_view(table.key)
+        self._first_step = backend.writable_view(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        for step, is_unordered in enumerate(interruptible(loops.writable_view(versions.unordered))):
+        for step, is_unordered in enumerate(interruptible(backend.writable_view(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
             elif not table.are_lists and versions.seen[step] == 1:
@@ -49,121 +56,135 @@ class Search:
                     readers.append(step)
         # The edges into each node, by source. Long transactions have many parallel edges, of which a path needs one.
         self._known_into: dict[int, dict[int, int]] = {}
-        self._supposed: dict[int, dict[int, dict[Link, _Reason]]] = defaultdict(dict)
+        self._assumed: dict[int, dict[int, dict[Link, _Reason]]] = defaultdict(dict)
         self._reasons: dict[WriteOrder, _Reason] = {}
-        self._guesses: list[list[WriteOrder]] = []  # each guess, then what has rested on it
-        self._disturbed: set[int] = set()  # keys to look at again,
-        self._moved: set[int] = set()  # and transactions whose keys are to be added to them
+        self._guesses: list[list[WriteOrder]] = []  # for each guess: its pair, then the pairs that have depended on it
+        self._dirty_keys: set[int] = set()  # keys to examine again
+        self._moved: set[int] = set()  # transactions whose keys must be examined again
 
-    def refutation(self) -> list[Cycle]:
-        """Return cycles of which every order of the writes has one, or [] once the graph's order is right.
+    def find_unavoidable_cycles(self) -> list[Cycle]:
+        """Return cycles such that every order of the writes has one of them, or [] once a valid order is found.
 
         Raises BudgetExceededError.
         """
         for may_guess in (False, True):
-            for pair in self._disorder():
-                if (conflict := self._settle(pair, may_guess)) is not None:
-                    return [self._graph.cycle(path) for path in _paths(conflict)]
+            for pair in self._find_unordered_pairs():
+                if (conflict := self._order_pair(pair, may_guess)) is not None:
+                    return [self._graph.path_to_cycle(path) for path in _collect_paths(conflict)]
         return []
 
-    def _disorder(self) -> Iterator[WriteOrder]:
-        """Yield neighbouring writes that are in neither order, until no node has moved."""
-        self._disturbed = set(self._writes)
-        while self._disturbed:
-            for key in sorted(self._disturbed):
-                self._disturbed.remove(key)
-                writes = sorted(self._writes[key], key=lambda write: self._place[self._commit(write)])
+    def _find_unordered_pairs(self) -> Iterator[WriteOrder]:
+        """Yield adjacent writes for which neither order holds, repeating until no node has moved."""
+        self._dirty_keys = set(self._writes)
+        while self._dirty_keys:
+            for key in sorted(self._dirty_keys):
+                self._dirty_keys.remove(key)
+                writes = sorted(self._writes[key], key=lambda write: self._position[self._commit_node(write)])
                 self._spend(len(writes))
-                yield from (pair for pair in pairwise(writes) if not (self._holds(pair) or self._holds(pair[::-1])))
+                yield from (
+                    pair for pair in pairwise(writes) if not (self._is_in_order(pair) or self._is_in_order(pair[::-1]))
+                )
             while self._moved:
                 transaction = self._moved.pop()
-                self._disturbed.update(self._key[self._first_step[transaction] : self._first_step[transaction + 1]])
+                self._dirty_keys.update(self._key[self._first_step[transaction] : self._first_step[transaction + 1]])
 
-    def _settle(self, pair: WriteOrder, may_guess: bool) -> _Reason | None:
+    def _order_pair(self, pair: WriteOrder, may_guess: bool) -> _Reason | None:
         """Order two writes, or reverse a guess that prevents it. Return the conflict if no guess is to blame."""
-        reason = self._objection(pair[::-1])
-        objection = self._objection(pair)
-        if reason is None and objection is not None:
-            pair, reason, objection = pair[::-1], objection, None
+        reason = self._find_conflict(pair[::-1])
+        conflict = self._find_conflict(pair)
+        if reason is None and conflict is not None:
+            pair, reason, conflict = pair[::-1], conflict, None
         if reason is None:
             if not may_guess:
                 return None
             reason = _Reason(frozenset({len(self._guesses)}))
             self._guesses.append([])
-        while objection is not None:
-            guesses = reason.guesses | objection.guesses
+        while conflict is not None:
+            guesses = reason.guesses | conflict.guesses
             if not guesses:
-                return _Reason(guesses, premises=(objection, reason))
-            self._disturbed.add(self._key[pair[0]])
+                return _Reason(guesses, premises=(conflict, reason))
+            self._dirty_keys.add(self._key[pair[0]])
             pair = self._retract(max(guesses))[::-1]
-            reason = _Reason(guesses - {max(guesses)}, premises=(objection, reason))
-            objection = self._objection(pair)
-        self._suppose(pair, reason)
+            reason = _Reason(guesses - {max(guesses)}, premises=(conflict, reason))
+            conflict = self._find_conflict(pair)
+        self._assume(pair, reason)
         return None
 
-    def _snapshot(self, step: int) -> int:
+    def _snapshot_node(self, step: int) -> int:
         return self._width * self._transaction[step] + 1
 
-    def _commit(self, step: int) -> int:
+    def _commit_node(self, step: int) -> int:
         return self._width * (self._transaction[step] + 1) - 1
 
-    def _holds(self, pair: WriteOrder) -> bool:
-        place, (earlier, later) = self._place, pair
-        if place[self._commit(earlier)] > place[self._snapshot(later)]:
+    def _is_in_order(self, pair: WriteOrder) -> bool:
+        """Return whether the current order of the nodes satisfies all edges that this order of two writes implies."""
+        position, (earlier, later) = self._position, pair
+        if position[self._commit_node(earlier)] > position[self._snapshot_node(later)]:
             return False
-        return all(place[self._snapshot(read)] <= place[self._commit(later)] for read in self._readers[earlier])
+        return all(
+            position[self._snapshot_node(read)] <= position[self._commit_node(later)] for read in self._readers[earlier]
+        )
 
-    def _edges(self, pair: WriteOrder) -> Iterator[_Edge]:
+    def _implied_edges(self, pair: WriteOrder) -> Iterator[_Edge]:
         (earlier, later), owner, key = pair, self._transaction, self._key[pair[0]]
-        yield self._commit(earlier), self._snapshot(later), Link(owner[earlier], owner[later], WW, key, *pair, pair)
+        yield (
+            self._commit_node(earlier),
+            self._snapshot_node(later),
+            Link(owner[earlier], owner[later], WW, key, *pair, pair),
+        )
         for read in self._readers[earlier]:
             if owner[read] != owner[later]:
                 link = Link(owner[read], owner[later], RW, key, read, later, pair)
-                yield self._snapshot(read), self._commit(later), link
+                yield self._snapshot_node(read), self._commit_node(later), link
 
-    def _objection(self, pair: WriteOrder) -> _Reason | None:
+    def _find_conflict(self, pair: WriteOrder) -> _Reason | None:
         """Return the cycle that this order would close, if any."""
-        for source, target, link in self._edges(pair):
-            trail = self._ancestors(source, target)
+        for source, target, link in self._implied_edges(pair):
+            trail = self._find_ancestors(source, target)
             if target in trail:
                 path: list[int | Link] = [link]
                 while target != source:
                     edge, target = trail[target]
                     path.append(edge)
-                premises = [self._reasons[one.supposes] for one in path[1:] if isinstance(one, Link) and one.supposes]
-                return _Reason(frozenset[int]().union(*(one.guesses for one in premises)), path, premises)
+                premises = [
+                    self._reasons[edge.assumed_order]
+                    for edge in path[1:]
+                    if isinstance(edge, Link) and edge.assumed_order
+                ]
+                return _Reason(frozenset[int]().union(*(premise.guesses for premise in premises)), path, premises)
         return None
 
-    def _ancestors(self, start: int, goal: int) -> _Trail:
-        """Return the nodes that lead to `start` and do not stand before `goal`; stop at that one.
+    def _find_ancestors(self, start: int, goal: int) -> _Trail:
+        """Return the nodes that reach `start` and are not ordered before `goal`. Stop as soon as `goal` is found.
 
-        Edges that rest on guesses are followed last, so that a cycle blames few of them.
+        Edges that depend on guesses are followed last, so that a cycle blames few guesses.
         """
-        kind, place, least = self._known[-1], self._place, self._place[goal]
+        kind, position, min_position = self._edge_columns[-1], self._position, self._position[goal]
         trail: _Trail = {}
         edges = 0
-        sure, guessed = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)]), deque[tuple[int, Link, int]]()
-        while (sure or guessed) and goal not in trail:
-            node, via, target = sure.popleft() if sure else guessed.popleft()
-            if node in trail or place[node] < least:
+        certain, guessed = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)]), deque[tuple[int, Link, int]]()
+        while (certain or guessed) and goal not in trail:
+            node, via, target = certain.popleft() if certain else guessed.popleft()
+            if node in trail or position[node] < min_position:
                 continue
-            trail[node], known, supposed = (via, target), self._edges_into(node), self._supposed[node]
-            edges += len(known) + len(supposed)
+            trail[node], known, assumed = (via, target), self._edges_into(node), self._assumed[node]
+            edges += len(known) + len(assumed)
             for source, edge in known.items():
-                (sure.appendleft if kind[edge] == FREE else sure.append)((source, edge, node))
-            for source, links in supposed.items():
+                (certain.appendleft if kind[edge] == FREE else certain.append)((source, edge, node))
+            for source, links in assumed.items():
                 link, reason = next(iter(links.items()))
-                (guessed if reason.guesses else sure).append((source, link, node))
+                (guessed if reason.guesses else certain).append((source, link, node))
         self._spend(1 + max(len(trail), edges // 8))  # a long transaction may have an edge from every other one
         return trail
 
     def _edges_into(self, node: int) -> dict[int, int]:
         """Return one edge of the graph from each predecessor of the node.
 
-        The barrier of a key that nobody read as empty has no predecessor, so it lies on no cycle and is left out.
+        The barrier of a key that no transaction read as empty has no predecessor, so it lies on no cycle and is
+        omitted.
         """
         if node not in self._known_into:
-            first_edge, next_edge, sources, _ = self._known
+            first_edge, next_edge, sources, _ = self._edge_columns
             first_barrier = self._width * len(self._graph.transactions.history)
             self._known_into[node], edge = {}, first_edge[node]
             while edge != NONE:
@@ -172,34 +193,35 @@ class Search:
                 edge = next_edge[edge]
         return self._known_into[node]
 
-    def _suppose(self, pair: WriteOrder, reason: _Reason) -> None:
+    def _assume(self, pair: WriteOrder, reason: _Reason) -> None:
+        """Add the edges that an order of two writes implies, and keep the order of the nodes topological."""
         self._reasons[pair] = reason
         for guess in reason.guesses:
             self._guesses[guess].append(pair)
-        for source, target, link in self._edges(pair):
-            if self._place[source] > self._place[target]:
+        for source, target, link in self._implied_edges(pair):
+            if self._position[source] > self._position[target]:
                 self._move_ahead(source, target)
-            self._supposed[target].setdefault(source, {})[link] = reason
+            self._assumed[target].setdefault(source, {})[link] = reason
 
     def _retract(self, guess: int) -> WriteOrder:
-        """Remove a guess with all that rests on it, and return it. The order of the nodes stays topological."""
+        """Remove a guess and all that depends on it, and return the guessed pair. The node order stays topological."""
         pairs, self._guesses[guess] = self._guesses[guess], []
         for pair in pairs:
             if pair in self._reasons and guess in self._reasons[pair].guesses:
                 del self._reasons[pair]
-                for source, target, link in self._edges(pair):
-                    del self._supposed[target][source][link]
-                    if not self._supposed[target][source]:
-                        del self._supposed[target][source]
+                for source, target, link in self._implied_edges(pair):
+                    del self._assumed[target][source][link]
+                    if not self._assumed[target][source]:
+                        del self._assumed[target][source]
         return pairs[0]
 
     def _move_ahead(self, source: int, target: int) -> None:
         """Move `source` and its ancestors to just before `target`."""
-        moved, first = self._ancestors(source, target), self._place[target]
-        between = sorted(self._order[first : self._place[source] + 1], key=moved.__contains__, reverse=True)
+        moved, first = self._find_ancestors(source, target), self._position[target]
+        between = sorted(self._order[first : self._position[source] + 1], key=moved.__contains__, reverse=True)
         self._spend(len(between) // 8)  # shifting a node is that much cheaper than visiting it
-        for place, node in enumerate(between, first):
-            self._order[place], self._place[node] = node, place
+        for position, node in enumerate(between, first):
+            self._order[position], self._position[node] = node, position
         transactions = (node // self._width for node in moved if node % self._width)
         self._moved.update(transaction for transaction in transactions if transaction + 1 < len(self._first_step))
 
@@ -208,9 +230,10 @@ class Search:
             raise BudgetExceededError(f"{self._meter.exhausted} in the search for an order of the writes")
 
 
-def _paths(conflict: _Reason) -> list[Path]:
-    reasons, met = [conflict], {conflict}
+def _collect_paths(conflict: _Reason) -> list[Path]:
+    """Return the cycles of a conflict and of all its premises, transitively."""
+    reasons, visited = [conflict], {conflict}
     for reason in reasons:
-        reasons += [one for one in dict.fromkeys(reason.premises) if one not in met]
-        met.update(reason.premises)
+        reasons += [premise for premise in dict.fromkeys(reason.premises) if premise not in visited]
+        visited.update(reason.premises)
     return [reason.path for reason in reasons if reason.path]

@@ -283,7 +283,7 @@ def read_events(path: Path) -> list[Event] | None:
         if path.stat().st_size > MAX_HISTORY_BYTES:
             return None
         with open_binary(path) as lines:
-            return [event for _, event in formats.jsonl.events(lines, str(path), "drop")]
+            return [event for _, event in formats.jsonl.parse_events(lines, str(path), "drop")]
     except (OSError, ValueError, BadRecord):
         return None
 

@@ -1,4 +1,4 @@
-"""`splitbrain check --invariants`: whether Raft's invariants hold in the traces of runs, or of anybody's Raft."""
+"""`splitbrain check --invariants`: check Raft's invariants in the traces of a run, or of any Raft implementation."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,9 +22,9 @@ class _Nodes(msgspec.Struct):
 
 def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
     """Print the result of each run, and return the worst. Raises UsageError for a path without traces."""
-    checked = [(run, _check(run)) for run in runs]
+    checked = [(run, _check_run(run)) for run in runs]
     if terminal.json:
-        terminal.document({"runs": [_row(run, check) for run, check in checked]})
+        terminal.document({"runs": [_to_json(run, check) for run, check in checked]})
     else:
         for run, check in checked:
             where = f"{run}: " if len(checked) > 1 else ""
@@ -33,25 +33,21 @@ def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
     return merge(check.verdict for _, check in checked)
 
 
-def _check(run: Path) -> Check:
-    """Return whether the invariants hold, which the rest of a longer trace cannot show."""
-    found, recorded = check_raft_invariants(run, _nodes(run)), read_results(run)
-    if (
-        found.verdict is Verdict.VALID
-        and recorded is not None
-        and (problem := recorded.find_truncated_file(run)) is not None
-    ):
+def _check_run(run: Path) -> Check:
+    """Check the invariants in one directory. Truncated traces yield unknown instead of valid."""
+    check, saved = check_raft_invariants(run, _list_nodes(run)), read_results(run)
+    if check.verdict is Verdict.VALID and saved is not None and (problem := saved.find_truncated_file(run)) is not None:
         return Check(Verdict.UNKNOWN, f"Raft's invariants are not known to hold: {problem}")
-    return found
+    return check
 
 
-def _row(run: Path, check: Check) -> dict[str, object]:
+def _to_json(run: Path, check: Check) -> dict[str, object]:
     row = {"path": printable(str(run)), "verdict": str(check.verdict), "reason": printable(check.reason)}
     return {**row, "details": [printable(line) for line in check.detail.splitlines()]}
 
 
-def _nodes(run: Path) -> tuple[str, ...]:
-    """Return the nodes in the run's definition, each of which must have a trace; without one, those that have."""
+def _list_nodes(run: Path) -> tuple[str, ...]:
+    """Return the nodes in the run's definition or, if there is no definition, the subdirectories that have a trace."""
     hint = f"--invariants takes the directory of a run, or any that has NODE/{TRACE}"
     try:
         if (run / DEFINITION).exists():

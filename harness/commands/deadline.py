@@ -1,6 +1,6 @@
-"""Call a function in a process that the kernel ends at a deadline, whatever it is doing then.
+"""Call a function in a child process that the kernel kills at a deadline, whatever it is doing.
 
-Searches read the clock themselves. A long sort, a compiler or a pipe that nobody writes to does not. Windows cannot
+Searches check the clock themselves, but a long sort, the compiler or a read from an idle pipe does not. Windows cannot
 fork, so there the function runs in a thread that is abandoned at the deadline.
 """
 
@@ -12,30 +12,30 @@ import traceback
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
 
-Answer = TypeVar("Answer")
-LONGEST_S = 10**8  # that a timer takes
+T = TypeVar("T")
+MAX_TIMER_S = 10**8  # `setitimer` overflows on much larger values
 
 
 class KilledError(Exception):
-    """The process ended without an answer, at the deadline if `is_late`."""
+    """The child process ended without a result. `timed_out` is true if the deadline was the cause."""
 
-    def __init__(self, is_late: bool) -> None:
-        self.is_late = is_late
+    def __init__(self, timed_out: bool) -> None:
+        self.timed_out = timed_out
 
 
-def within(seconds: float, function: Callable[[], Answer]) -> Answer:
-    """Return or raise what the function does. Raises KilledError."""
+def call_with_deadline(seconds: float, function: Callable[[], T]) -> T:
+    """Return the function's result or raise its exception. Raises KilledError if it times out or is killed."""
     if not hasattr(os, "fork"):
-        return _within_thread(seconds, function)
-    reading, writing = os.pipe()
+        return _call_in_thread(seconds, function)
+    read_fd, write_fd = os.pipe()
     child = os.fork()
     if not child:
-        os.close(reading)
-        _answer(seconds, function, writing)
+        os.close(read_fd)
+        _run_child(seconds, function, write_fd)
     try:
-        os.close(writing)
-        with open(reading, "rb") as pipe:
-            sent = pipe.read()
+        os.close(write_fd)
+        with open(read_fd, "rb") as pipe:
+            pickled = pipe.read()
     except BaseException:
         os.kill(child, signal.SIGKILL)
         raise
@@ -43,16 +43,16 @@ def within(seconds: float, function: Callable[[], Answer]) -> Answer:
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     if code:
         raise KilledError(code == -signal.SIGALRM)
-    answer: Answer | Exception = pickle.loads(sent)
-    if isinstance(answer, Exception):
-        raise answer
-    return answer
+    outcome: T | Exception = pickle.loads(pickled)
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
 
 
-def _within_thread(seconds: float, function: Callable[[], Answer]) -> Answer:
+def _call_in_thread(seconds: float, function: Callable[[], T]) -> T:
     from concurrent.futures import Future
 
-    outcome: Future[Answer] = Future()
+    outcome: Future[T] = Future()
 
     def call() -> None:
         try:
@@ -64,22 +64,23 @@ def _within_thread(seconds: float, function: Callable[[], Answer]) -> Answer:
     thread.start()
     thread.join(min(seconds, threading.TIMEOUT_MAX))
     if not outcome.done():
-        raise KilledError(is_late=True)
+        raise KilledError(timed_out=True)
     return outcome.result()
 
 
-def _answer(seconds: float, function: Callable[[], object], writing: int) -> NoReturn:
+def _run_child(seconds: float, function: Callable[[], object], write_fd: int) -> NoReturn:
+    """Call the function under a timer, pickle its result or exception to `write_fd`, and exit."""
     try:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.setitimer(signal.ITIMER_REAL, min(seconds, LONGEST_S))
+        signal.setitimer(signal.ITIMER_REAL, min(seconds, MAX_TIMER_S))
         try:
-            answer = function()
+            outcome = function()
         except Exception as error:  # noqa: BLE001 - raised again in the parent
             error.add_note(traceback.format_exc())
-            answer = error
+            outcome = error
         signal.setitimer(signal.ITIMER_REAL, 0)
-        with open(writing, "wb") as pipe:
-            pickle.dump(answer, pipe)
+        with open(write_fd, "wb") as pipe:
+            pickle.dump(outcome, pipe)
         os._exit(0)
     finally:
         os._exit(1)  # never return into the parent's code

@@ -1,4 +1,4 @@
-"""The flags with which `check` and `report` are told what a file of another program means."""
+"""The flags of `check` and `report` that say how to interpret a history file written by another program."""
 
 from collections.abc import Sequence
 from typing import Annotated, TypeVar
@@ -11,37 +11,37 @@ from splitbrain.harness.errors import UsageError
 
 Choice = TypeVar("Choice", bound=str)
 
-Model = Annotated[str, Flag(help="The specification; auto uses the only one that fits.")]
-Isolation = Annotated[str | None, Flag(help="The level for transactions; by default strict-serializable.")]
-Format = Annotated[str, Flag("--format", help="jsonl, json, csv, edn, history-txt, jepsen-log; auto: by content.")]
-Init = Annotated[str, Flag(help="The initial value as JSON or EDN, a map of them by key, or unknown.")]
-FailedCas = Annotated[str, Flag(help="observe or ignore; auto: depends on the format.")]
+Model = Annotated[str, Flag(help="The model to check against; auto infers it from the operations.")]
+Isolation = Annotated[str | None, Flag(help="Isolation level of transactions; default: strict-serializable.")]
+Format = Annotated[str, Flag("--format", help="jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")]
+Init = Annotated[str, Flag(help="Initial value as JSON or EDN, a map from keys to values, or unknown.")]
+FailedCas = Annotated[str, Flag(help="observe (a failed cas saw another value) or ignore; auto: by format.")]
 NilRead = Annotated[str, Flag(help="value or unknown: what a successful read of nil means.")]
 Keyed = Annotated[str, Flag(help="yes or no: whether values are [key value].")]
-Order = Annotated[str, Flag(help="file or time: what orders events; auto: time for joined logs.")]
-Fields = Annotated[list[str] | None, Flag("--field", help="What a field is called, such as result=got.")]
-TruncatedTail = Annotated[str, Flag(help="error or drop: an incomplete last line.")]
+Order = Annotated[str, Flag(help="Order events by file or time; auto: time for concatenated logs.")]
+Fields = Annotated[list[str] | None, Flag("--field", help="Map a role to a field name, such as result=got.")]
+TruncatedTail = Annotated[str, Flag(help="error or drop: how to treat an incomplete last line.")]
 
 
-def conventions_of(
+def parse_conventions(
     form: str, failed_cas: str, nil_read: str, truncated_tail: str, keyed: str, order: str, fields: Sequence[str]
 ) -> formats.Conventions:
     """Return the options that say how to read files. Raises UsageError for an unknown choice."""
     return formats.Conventions(
-        form=one_of("--format", form, "auto", *FORMATS),
-        failed_cas=one_of("--failed-cas", failed_cas, "auto", "observe", "ignore"),
-        nil_read=one_of("--nil-read", nil_read, "value", "unknown"),
-        truncated_tail=one_of("--truncated-tail", truncated_tail, "error", "drop"),
-        keyed=one_of("--keyed", keyed, "auto", "yes", "no"),
-        order=one_of("--order", order, "auto", "file", "time"),
-        fields=dict(map(_field, fields)),
+        form=require_choice("--format", form, "auto", *FORMATS),
+        failed_cas=require_choice("--failed-cas", failed_cas, "auto", "observe", "ignore"),
+        nil_read=require_choice("--nil-read", nil_read, "value", "unknown"),
+        truncated_tail=require_choice("--truncated-tail", truncated_tail, "error", "drop"),
+        keyed=require_choice("--keyed", keyed, "auto", "yes", "no"),
+        order=require_choice("--order", order, "auto", "file", "time"),
+        fields=dict(map(_parse_field, fields)),
     )
 
 
-def _field(given: str) -> tuple[str, str]:
-    role, _, name = given.partition("=")
+def _parse_field(argument: str) -> tuple[str, str]:
+    role, _, name = argument.partition("=")
     if role not in ROLES or not name:
-        raise UsageError(f"--field {given}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
+        raise UsageError(f"--field {argument}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
     return role, name.removeprefix(":")
 
 
@@ -49,11 +49,11 @@ def require_level(isolation: str | None) -> None:
     if isolation is not None:
         from splitbrain.checkers.transactions.levels import LEVELS
 
-        one_of("--isolation", isolation, *(level.name for level in LEVELS))
+        require_choice("--isolation", isolation, *(level.name for level in LEVELS))
 
 
-def one_of(option: str, given: str, *choices: Choice) -> Choice:
+def require_choice(option: str, value: str, *choices: Choice) -> Choice:
     for choice in choices:
-        if given == choice:
+        if value == choice:
             return choice
-    raise UsageError(f"{option} {given}: expected one of {', '.join(choices)}")
+    raise UsageError(f"{option} {value}: expected one of {', '.join(choices)}")

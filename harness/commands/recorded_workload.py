@@ -1,4 +1,4 @@
-"""The workload of a recorded run, whose history is to be checked again as it was then."""
+"""Look up the workload of a recorded run, so that its history is rechecked the way it was checked originally."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ def counts_versions(directory: Path) -> bool:
     from splitbrain.harness.systems import SYSTEMS
     from splitbrain.harness.systems.client import COUNTED
 
-    name = read_test(directory).system or "raft"  # the only one that there was
+    name = read_test(directory).system or "raft"  # old records name no system, since there was only Raft
     return name in SYSTEMS and SYSTEMS[name].versions == COUNTED
 
 
-def isolation_of(path: Path, model: str) -> str | None:
-    """Return the level by which the transactions of a recorded run were judged; None for anything else."""
+def read_recorded_isolation(path: Path, model: str) -> str | None:
+    """Return the isolation level at which a recorded run was checked, or None if the path is no run of transactions."""
     if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
         return None
     from splitbrain.harness.catalogue.isolation import read_isolation_level
@@ -30,14 +30,15 @@ def isolation_of(path: Path, model: str) -> str | None:
     return read_isolation_level(path)
 
 
-def workload_of(directory: Path, isolation: str | None = None) -> Workload | None:
-    """Return the workload of a run, or None if the model that is guessed from its history decides the same.
+def load_recorded_workload(directory: Path, isolation: str | None = None) -> Workload | None:
+    """Return the workload of a run, or None if the model should be guessed from the history instead.
 
-    That is so for registers, and for histories without a run. Code that a run names is not loaded.
+    Guessing gives the same verdict for registers, and is the only option for a history without a run. Custom code that
+    a run names is never loaded.
     """
     if not directory.is_dir():
         return None
-    # Not for mere files: this takes longer to import than most histories to check.
+    # Imported only for directories: the import takes longer than checking most histories.
     from splitbrain.harness.catalogue.saved_run import read_test
     from splitbrain.harness.workloads import WORKLOADS
     from splitbrain.harness.workloads.register import Register

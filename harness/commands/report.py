@@ -51,7 +51,7 @@ def report_command(
         raise UsageError("--open: needs a file; omit --output -")
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
-    conventions = flags.conventions_of(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
+    conventions = flags.parse_conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
     meant = CheckOptions(conventions, model, init, isolation)
     flags.require_level(isolation)
     if meant.flags and path is None:

@@ -120,7 +120,7 @@ def _build_from_run_directory(run: RunDirectory) -> Artefact:
     results = _decode(run.results, _read_bytes(run.results), Results, test.version) if run.results.exists() else None
     untrusted_files.require_file(run.history)
     with open_binary(run.history) as lines:
-        events = [event for _, event in jsonl.events(lines, str(run.history), "drop")]
+        events = [event for _, event in jsonl.parse_events(lines, str(run.history), "drop")]
     return build_artefact(test, results, events)
 
 

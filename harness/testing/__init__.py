@@ -1,1 +1,1 @@
-"""What `splitbrain` offers to other people's tests: assertions, simulated runs and strategies for hypothesis."""
+"""Helpers for users' test suites: assertions, a recorder, simulated runs and strategies for hypothesis."""

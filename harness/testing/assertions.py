@@ -10,8 +10,8 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Verdict
 
-VIOLATION = "splitbrain_violation"
-"""The attribute by which the error tells the pytest plugin what to draw."""
+VIOLATION_ATTRIBUTE = "splitbrain_violation"
+"""The attribute of the AssertionError that holds the violation, which the pytest plugin draws."""
 
 
 def assert_linearizable(
@@ -19,9 +19,9 @@ def assert_linearizable(
 ) -> None:
     """Raise AssertionError unless some order of the operations respects real time and satisfies the model.
 
-    The message has the shortest failing window, and why its marked operation cannot be placed. The assertion also fails
-    if the verdict is unknown: if `seconds` did not suffice, or if nothing completed, since a recorder that recorded
-    nothing must not make a test pass. Raises HistoryError and ModelError for malformed input.
+    The message shows a minimal counterexample, and why its marked operation cannot be linearized. The assertion also
+    fails if the verdict is unknown: if `seconds` did not suffice, or if no operation completed, since an empty
+    recording must not make a test pass. Raises HistoryError and ModelError for malformed input.
     """
     __tracebackhide__ = True
     result = check(history, model, budget=Budget(seconds=seconds))
@@ -35,5 +35,5 @@ def assert_linearizable(
             error = AssertionError(
                 f"not linearizable as a {name}: {result.violation.misfit}\n{result.violation.table()}"
             )
-        vars(error)[VIOLATION] = result.violation or result.anomaly
+        vars(error)[VIOLATION_ATTRIBUTE] = result.violation or result.anomaly
         raise error

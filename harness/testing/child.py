@@ -1,6 +1,6 @@
 """`splitbrain` as the child of a test session: `python -m splitbrain.harness.testing.child PARENT ARGUMENT...`
 
-If the session is killed, or exits without a word as with pytest-timeout, the run is interrupted and cleans up.
+If the session is killed, or exits abruptly as with pytest-timeout, the run is interrupted and cleans up.
 """
 
 import runpy

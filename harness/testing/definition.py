@@ -13,7 +13,7 @@ from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.test import Test, define
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
-"""Where a test case differs from `splitbrain run`: a suite has many, so each must be fast."""
+"""The defaults that differ from those of `splitbrain run`: a suite has many tests, so each must be fast."""
 
 
 def define_case(
@@ -21,34 +21,34 @@ def define_case(
     seed: int,
     schedule: Iterable[FaultWindow | Mapping[str, object]] | None = None,
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
-    **given: object,
+    **overrides: object,
 ) -> Test:
-    """Return the test that `splitbrain run` makes of options of these names.
+    """Return the test that `splitbrain run` would define with these options.
 
-    With a `schedule`, faults follow that, and `nemesis` and `interval` do not matter. With `operations`, clients
-    do only these. Raises `UsageError` with everything that is wrong.
+    A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. With `operations`, clients perform only
+    those. Raises `UsageError`, which lists every problem.
     """
-    if unknown := [name for name in given if name not in OPTIONS]:
+    if unknown := [name for name in overrides if name not in OPTIONS]:
         raise UsageError(
             f"{', '.join(unknown)}: unknown option; choose from {', '.join(OPTIONS)}, schedule, operations"
         )
     try:
-        options = msgspec.convert({**DEFAULTS, **given}, Options)
+        options = msgspec.convert({**DEFAULTS, **overrides}, Options)
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
-    windows = None if schedule is None else _windows(schedule)
-    return define(options, seed, windows, None if operations is None else _operations(operations))
+    windows = None if schedule is None else _parse_schedule(schedule)
+    return define(options, seed, windows, None if operations is None else _parse_operations(operations))
 
 
-def _operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:
+def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:
     try:
-        # Through JSON, so that values are what they will be when the test is replayed from its artefact.
+        # Round-trip through JSON, so that values have the same types as in a replay from the artefact.
         return msgspec.json.decode(msgspec.json.encode(list(operations)), type=Operations)
     except (msgspec.ValidationError, TypeError) as error:
         raise UsageError(f"operations: {error}; each has time_ns, client, f and optionally key and value") from error
 
 
-def _windows(schedule: Iterable[FaultWindow | Mapping[str, object]]) -> Schedule:
+def _parse_schedule(schedule: Iterable[FaultWindow | Mapping[str, object]]) -> Schedule:
     try:
         return msgspec.convert([msgspec.to_builtins(window) for window in schedule], tuple[FaultWindow, ...])
     except msgspec.ValidationError as error:

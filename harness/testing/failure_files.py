@@ -1,4 +1,4 @@
-"""What is kept of a failed test with a recorder: its history, and a drawing of the violation that it found."""
+"""Save the history of a failed test that used a recorder, and a drawing of its violation."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from pathlib import Path
 
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.result import IsolationAnomaly, Violation
-from splitbrain.checkers.svg.document import svg
+from splitbrain.checkers.svg.document import render_svg
 from splitbrain.harness.escape import shell
-from splitbrain.harness.testing.assertions import VIOLATION
+from splitbrain.harness.testing.assertions import VIOLATION_ATTRIBUTE
 from splitbrain.harness.testing.recorder import Recorder
 
 
-def kept(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[str]:
-    """Write the files, and yield what to say about each."""
-    history, picture = directory / "history.jsonl", directory / "violation.svg"
+def save_failure_files(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[str]:
+    """Write the files to `directory`, and yield the lines that describe them in pytest's report."""
+    history, drawing = directory / "history.jsonl", directory / "violation.svg"
     try:
         directory.mkdir(parents=True, exist_ok=True)
         recorder.save(history)
@@ -23,7 +23,7 @@ def kept(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[
         yield f"to check it    splitbrain check {shell(str(history))}"
     except (HistoryError, OSError) as problem:
         yield f"history        not kept: {problem}"
-    violation = getattr(error, VIOLATION, None)
+    violation = getattr(error, VIOLATION_ATTRIBUTE, None)
     if isinstance(violation, Violation | IsolationAnomaly):
-        picture.write_text(svg(violation), encoding="utf-8")
-        yield f"drawing        {picture}"
+        drawing.write_text(render_svg(violation), encoding="utf-8")
+        yield f"drawing        {drawing}"

@@ -1,8 +1,8 @@
-"""A recorder for clients of your own: it turns their calls into a history that can be checked.
+"""Record the calls of a user's own clients as a history that can be checked.
 
-Calls may overlap in any way: in threads, in tasks of asyncio, or one inside the other. So processes are not tied to
-threads: each call takes a free one, if possible the one that the thread or task had before. A process whose call ended
-without a known outcome, or never ended, is not used again.
+Calls may overlap in any way: in threads, in asyncio tasks, or nested. So logical processes are not tied to threads:
+each call takes a free process, preferably the one that its thread or task used last. A process whose call had an
+indeterminate outcome, or never ended, is not reused.
 """
 
 from __future__ import annotations
@@ -36,15 +36,16 @@ from splitbrain.harness.systems.client import Definite, Mismatch, Versioned
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
-_process: ContextVar[int] = ContextVar("splitbrain_process", default=0)
+_last_process: ContextVar[int] = ContextVar("splitbrain_process", default=0)
 """The process of the last call of a thread or task. Only a preference, so recorders can share it."""
 
 
 class Recorder:
-    """Records what clients did and saw. Safe to use from any thread and from asyncio.
+    """Records the operations of clients. Safe to use from any thread and from asyncio.
 
-    An exception of the types `definite`, or `splitbrain.Definite`, proves that the operation did not happen. After any
-    other one it may have, unless its name is among `reads`, which change nothing. Exceptions are always passed on.
+    An exception of a type in `definite`, or `splitbrain.Definite`, proves that the operation did not take effect. Any
+    other exception makes it indeterminate, unless its name is among `reads`, which change nothing. Exceptions are
+    always re-raised.
     """
 
     def __init__(
@@ -54,20 +55,20 @@ class Recorder:
         self._reads = frozenset(reads)
         self._events: list[Event] = []
         self._lock = Lock()
-        self._free: set[int] = set()
-        self._processes = 0
+        self._free_processes: set[int] = set()
+        self._process_count = 0
         self._start_ns = time.monotonic_ns()
         self._pid = os.getpid()
 
     @property
     def history(self) -> History:
         """The history up to now. Calls that have not returned are unfinished."""
-        return History.of_events(self._so_far(), "recorder")
+        return History.of_events(self._copy_events(), "recorder")
 
     def save(self, path: Path | str) -> None:
         """Write the history up to now as JSON, one event per line, for `splitbrain check` and `splitbrain report`."""
         try:
-            jsonl.write(path, self._so_far())
+            jsonl.write(path, self._copy_events())
         except (TypeError, ValueError) as error:
             raise HistoryError(f"{path}: a value cannot be written as JSON: {error}") from error
 
@@ -91,19 +92,19 @@ class Recorder:
         whose result is the list of what it yields.
         """
         if isinstance(function, str):
-            return lambda decorated: _recorded(self, decorated, function)
-        return _recorded(self, function, function.__name__)
+            return lambda decorated: _wrap_function(self, decorated, function)
+        return _wrap_function(self, function, function.__name__)
 
-    def _so_far(self) -> list[Event]:
+    def _copy_events(self) -> list[Event]:
         with self._lock:
             return self._events.copy()
 
     def only_looks(self, f: str) -> bool:
-        """Return whether the result of the operation is what it found, whatever that is."""
+        """Return whether the operation is a read, so that any result, even None or False, is an observed value."""
         return f in self._reads or f in READ_OPERATIONS
 
     def outcome_of(self, f: str, error: BaseException) -> EventType:
-        """Return how an operation ended that raised this exception."""
+        """Return the completion type of an operation that raised `error`: "fail" or "info"."""
         return "fail" if f in self._reads or isinstance(error, self._definite) else "info"
 
     def begin(self, f: str, value: object, key: Key) -> Event:
@@ -111,25 +112,25 @@ class Recorder:
         if os.getpid() != self._pid:
             raise RuntimeError("a Recorder records one process: make all calls from the one that created it")
         with self._lock:
-            process = self._take_process()
-            _process.set(process)
-            return self._append("invoke", process, f, _copy(value), key)
+            process = self._acquire_process()
+            _last_process.set(process)
+            return self._append("invoke", process, f, _snapshot_value(value), key)
 
     def end(self, invocation: Event, type_: EventType, **reply: Any) -> None:  # noqa: ANN401 - fields of an event
         """Record the completion of an invocation."""
-        one = invocation
         with self._lock:
-            self._append(type_, one.process, one.f, reply.pop("value", one.value), one.key, **reply)
+            value = reply.pop("value", invocation.value)
+            self._append(type_, invocation.process, invocation.f, value, invocation.key, **reply)
             if type_ != "info":
-                self._free.add(int(one.process))
+                self._free_processes.add(int(invocation.process))
 
-    def _take_process(self) -> int:
-        if not self._free:
-            self._processes += 1
-            return self._processes - 1
-        preferred = _process.get()
-        process = preferred if preferred in self._free else min(self._free)
-        self._free.remove(process)
+    def _acquire_process(self) -> int:
+        if not self._free_processes:
+            self._process_count += 1
+            return self._process_count - 1
+        preferred = _last_process.get()
+        process = preferred if preferred in self._free_processes else min(self._free_processes)
+        self._free_processes.remove(process)
         return process
 
     def _append(self, type_: EventType, process: Any, f: str, value: object, key: Key, **reply: Any) -> Event:  # noqa: ANN401
@@ -147,8 +148,9 @@ class RecordedCall:
     def __init__(self, recorder: Recorder, f: str, value: object, key: Key) -> None:
         self._recorder, self._f, self._value, self._key = recorder, f, value, key
         self.result: object = UNSET
-        """What the operation returned: also a `Versioned` value, or a `Mismatch` if it did nothing. For operations that
-        change something, False means the same."""
+        """The operation's result. It may be a `Versioned` value, or a `Mismatch` if the operation had no effect. For an
+        update, False also means that it had no effect.
+        """
 
     def __enter__(self) -> RecordedCall:
         self.result = UNSET
@@ -163,81 +165,83 @@ class RecordedCall:
             self._recorder.end(self._invocation, "info", error="no result")
             raise HistoryError(f"operation {self._f}: set its `result` before the block ends")
         else:
-            self._end()
+            self._record_reply()
 
-    def _end(self) -> None:
-        found = self.result
-        known = found.version if isinstance(found, Versioned | Mismatch) else None
-        version = UNSET if known is None else known
-        if isinstance(found, Mismatch):
-            self._recorder.end(self._invocation, "fail", error="mismatch", actual=_copy(found.actual), version=version)
-        elif found is False and not self._recorder.only_looks(self._f):
+    def _record_reply(self) -> None:
+        result = self.result
+        reported_version = result.version if isinstance(result, Versioned | Mismatch) else None
+        version = UNSET if reported_version is None else reported_version
+        if isinstance(result, Mismatch):
+            self._recorder.end(
+                self._invocation, "fail", error="mismatch", actual=_snapshot_value(result.actual), version=version
+            )
+        elif result is False and not self._recorder.only_looks(self._f):
             self._recorder.end(self._invocation, "fail", error="mismatch" if self._f == "cas" else "refused")
         else:
-            value = found.value if isinstance(found, Versioned) else found
-            # An update that only says that it was done has no result, and its event repeats the argument.
-            is_silent = value is UNSET or value is None or value is True  # 1 is a token, not True
-            replied = not is_silent or self._recorder.only_looks(self._f)
-            said = {"value": _copy(value)} if replied else {}
-            self._recorder.end(self._invocation, "ok", version=version, replied=replied, **said)
+            value = result.value if isinstance(result, Versioned) else result
+            # An update that is only acknowledged has no result, and its completion repeats the argument.
+            is_acknowledgement = value is UNSET or value is None or value is True  # 1 is a token, not True
+            replied = not is_acknowledgement or self._recorder.only_looks(self._f)
+            value_field = {"value": _snapshot_value(value)} if replied else {}
+            self._recorder.end(self._invocation, "ok", version=version, replied=replied, **value_field)
 
 
-def _copy(value: object) -> object:
-    """Return the value as it is now, since the client may go on to change it."""
+def _snapshot_value(value: object) -> object:
+    """Return a copy of the value, since the client may mutate it later."""
     if isinstance(value, list | tuple):
-        return [_copy(item) for item in value]
+        return [_snapshot_value(item) for item in value]
     if isinstance(value, dict):
-        return {name: _copy(item) for name, item in value.items()}
+        return {name: _snapshot_value(item) for name, item in value.items()}
     return frozenset(value) if isinstance(value, set) else value
 
 
-def _signature(function: Callable[..., Any]) -> Signature:
-    """Return the parameters of a function, which some that are written in C do not tell."""
+def _get_signature(function: Callable[..., Any]) -> Signature:
+    """Return the function's signature, or one that accepts anything if it has none, like some C functions."""
     try:
         return signature(function)
     except ValueError:
         return signature(lambda *args, **kwargs: None)
 
 
-def _arguments(parameters: Signature, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
-    """Return the arguments of a call by name. Those without one have their position."""
-    found: dict[str, Any] = {}
+def _bind_arguments(parameters: Signature, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
+    """Return the arguments of a call by name. Variadic positional arguments are named like `args[0]`."""
+    arguments: dict[str, Any] = {}
     for name, value in parameters.bind(*args, **kwargs).arguments.items():
         kind = parameters.parameters[name].kind
         if kind is Parameter.VAR_POSITIONAL:
-            found |= {f"{name}[{place}]": one for place, one in enumerate(value)}
+            arguments |= {f"{name}[{index}]": item for index, item in enumerate(value)}
         elif kind is Parameter.VAR_KEYWORD:
-            found |= value
+            arguments |= value
         else:
-            found[name] = value
-    return found
+            arguments[name] = value
+    return arguments
 
 
-def _recorded(recorder: Recorder, function: Callable[..., Any], f: str) -> Callable[..., Any]:
-    """Return the function such that its calls are recorded as operations of that name."""
-    parameters = _signature(function)
+def _wrap_function(recorder: Recorder, function: Callable[..., Any], f: str) -> Callable[..., Any]:
+    """Wrap the function so that each call is recorded as an operation named `f`."""
+    parameters = _get_signature(function)
 
     def call(*args: Any, **kwargs: Any) -> RecordedCall:  # noqa: ANN401
-        given = _arguments(parameters, args, kwargs)
-        if next(iter(given), None) in ("self", "cls"):
-            given.pop(next(iter(given)))
-        key = given.pop("key", None)
-        if not given and f in UPDATES:  # what is written by default is written all the same
-            defaults = {name: one.default for name, one in parameters.parameters.items() if name != "key"}
-            given = {name: value for name, value in defaults.items() if value is not Parameter.empty}
-        values = [*given.values()]
+        arguments = _bind_arguments(parameters, args, kwargs)
+        if next(iter(arguments), None) in ("self", "cls"):
+            arguments.pop(next(iter(arguments)))
+        key = arguments.pop("key", None)
+        if not arguments and f in UPDATES:  # a default argument is also a written value
+            defaults = {name: parameter.default for name, parameter in parameters.parameters.items() if name != "key"}
+            arguments = {name: value for name, value in defaults.items() if value is not Parameter.empty}
+        values = [*arguments.values()]
         return recorder.operation(f, values if len(values) > 1 else values[0] if values else None, key)
 
     @wraps(function)
-    def plain(*args: Any, **kwargs: Any) -> Any:  # noqa: ANN401
+    def wrapper(*args: Any, **kwargs: Any) -> Any:  # noqa: ANN401
         with ExitStack() as stack:
             operation = stack.enter_context(call(*args, **kwargs))
             operation.result = function(*args, **kwargs)
-            if isawaitable(operation.result):  # of an asynchronous client, say: nothing has happened yet
-                return awaited(operation, stack.pop_all())
+            if isawaitable(operation.result):  # as from an async client: the operation has not run yet
+                return await_result(operation, stack.pop_all())
             return operation.result
 
-    async def awaited(operation: RecordedCall, stack: ExitStack) -> Any:  # noqa: ANN401
+    async def await_result(operation: RecordedCall, stack: ExitStack) -> Any:  # noqa: ANN401
         with stack:
             operation.result = await operation.result  # type: ignore[misc]  # see above
             return operation.result
@@ -270,4 +274,4 @@ def _recorded(recorder: Recorder, function: Callable[..., Any], f: str) -> Calla
         return coroutine
     if isasyncgenfunction(function):
         return async_generator
-    return generator if isgeneratorfunction(function) else plain
+    return generator if isgeneratorfunction(function) else wrapper

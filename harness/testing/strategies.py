@@ -8,7 +8,7 @@
         run = simulate(seed=1, nodes=3, time_limit=4, schedule=schedule)
         assert run.verdict != "invalid", run.reason
 
-Removing one part of what is drawn never changes the rest, not even the random choices within a fault. So hypothesis can
+Removing one part of an example never changes the rest, not even the random choices within a fault. So hypothesis can
 shrink a failing schedule to the fewest faults, and a failing history to the fewest operations. Needs hypothesis.
 """
 
@@ -28,10 +28,12 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
 
-_MS_NS = 1_000_000
+_NS_PER_MS = 1_000_000
 _DRAWS = 8
-_LEAST_MS = 1500
-"""The shortest fault. It outlasts an election, or shrinking would stop at several short faults that act like one."""
+_MIN_FAULT_MS = 1500
+"""The minimum duration of a fault. It outlasts an election, or shrinking would stop at several short faults that act
+like one.
+"""
 
 
 # -- schedules ---------------------------------------------------------------------------------------------------------
@@ -45,27 +47,27 @@ def schedules(
     They shrink to few, early and short faults. Faults of one kind never overlap. Raises ValueError for a fault that the
     simulator does not support.
     """
-    possible = [name for name, fault in FAULTS.items() if fault.capability in SimEnvironment.capabilities]
-    if unknown := [name for name in faults if name not in possible]:
-        raise ValueError(f"{', '.join(unknown)}: not in the simulator; choose from {', '.join(possible)}")
+    supported = [name for name, fault in FAULTS.items() if fault.capability in SimEnvironment.capabilities]
+    if unknown := [name for name in faults if name not in supported]:
+        raise ValueError(f"{', '.join(unknown)}: not in the simulator; choose from {', '.join(supported)}")
     limit_ms = int(seconds * 1000)
-    requests = [request for name in faults for request in _requests(FAULTS[name])]
-    begins = st.integers(0, max(limit_ms - _LEAST_MS, 0))
-    lengths = st.integers(_LEAST_MS, max(limit_ms, _LEAST_MS))
+    requests = [request for name in faults for request in _list_requests(FAULTS[name])]
+    begins = st.integers(0, max(limit_ms - _MIN_FAULT_MS, 0))
+    lengths = st.integers(_MIN_FAULT_MS, max(limit_ms, _MIN_FAULT_MS))
     # One choice for the whole request: hypothesis deletes at most five at once, and must be able to delete a fault.
-    return _schedule(st.lists(_window(st.sampled_from(requests), begins, lengths), max_size=most))
+    return _draw_schedule(st.lists(_draw_window(st.sampled_from(requests), begins, lengths), max_size=most))
 
 
 # `map` and `builds` would do, but for those hypothesis prints the calls instead of the values.
 
 
 @st.composite
-def _schedule(draw: st.DrawFn, windows: st.SearchStrategy[list[FaultWindow]]) -> tuple[FaultWindow, ...]:
+def _draw_schedule(draw: st.DrawFn, windows: st.SearchStrategy[list[FaultWindow]]) -> tuple[FaultWindow, ...]:
     return one_at_a_time(draw(windows))
 
 
 @st.composite
-def _window(
+def _draw_window(
     draw: st.DrawFn,
     requests: st.SearchStrategy[tuple[str, Mapping[str, object]]],
     begins_ms: st.SearchStrategy[int],
@@ -73,31 +75,31 @@ def _window(
 ) -> FaultWindow:
     """Draw a fault: what it is, when it begins, and how long it lasts."""
     (fault, asked), begin_ms, length_ms = draw(requests), draw(begins_ms), draw(lengths_ms)
-    return FaultWindow(fault, begin_ms * _MS_NS, (begin_ms + length_ms) * _MS_NS, asked)
+    return FaultWindow(fault, begin_ms * _NS_PER_MS, (begin_ms + length_ms) * _NS_PER_MS, asked)
 
 
-def _requests(fault: type[Fault]) -> list[tuple[str, Mapping[str, object]]]:
+def _list_requests(fault: type[Fault]) -> list[tuple[str, Mapping[str, object]]]:
     """Return every request for the fault that the simulator supports. Hypothesis shrinks towards the first."""
-    answers = [_words(fault, words) for words in fault.choices.values()]
+    choices = [_list_supported_choices(fault, words) for words in fault.choices.values()]
     return [
         (fault.name, {**dict(zip(fault.choices, words, strict=True)), "draw": draw})
-        for *words, draw in product(*answers, range(_DRAWS))
+        for *words, draw in product(*choices, range(_DRAWS))
     ]
 
 
-def _words(fault: type[Fault], words: Mapping[str, int]) -> Sequence[str]:
+def _list_supported_choices(fault: type[Fault], words: Mapping[str, int]) -> Sequence[str]:
     return [word for word in words if fault.needs.get(word, fault.capability) in SimEnvironment.capabilities]
 
 
 def one_at_a_time(windows: Sequence[FaultWindow]) -> tuple[FaultWindow, ...]:
     """Return the windows in order of time, without those that overlap an earlier one of their kind."""
-    kept: list[FaultWindow] = []
+    disjoint: list[FaultWindow] = []
     ended_ns: dict[str, int] = {}
     for window in sorted(windows, key=lambda window: window.begin_ns):
         if window.begin_ns > ended_ns.get(window.fault, -1):
-            kept.append(window)
+            disjoint.append(window)
             ended_ns[window.fault] = window.end_ns or 0
-    return tuple(kept)
+    return tuple(disjoint)
 
 
 # -- histories ---------------------------------------------------------------------------------------------------------
@@ -111,25 +113,27 @@ def linearizable_histories(
     Some operations never return, whether or not they took effect; at least one does. Models: `cas-register`, or
     `register` without `cas`.
     """
-    return _built(processes, _steps(processes, most, values, cas), lies=False)
+    return _draw_history(processes, _step_lists(processes, most, values, cas), arbitrary_results=False)
 
 
 def histories(
     *, processes: int = 3, most: int = 20, values: int = 4, cas: bool = True
 ) -> st.SearchStrategy[list[Operation]]:
     """Return histories in which reads and cas return arbitrary results, so that they may be linearizable or not."""
-    return _built(processes, _steps(processes, most, values, cas), lies=True)
+    return _draw_history(processes, _step_lists(processes, most, values, cas), arbitrary_results=True)
 
 
 @st.composite
-def _built(draw: st.DrawFn, processes: int, steps: st.SearchStrategy[list[_Step]], lies: bool) -> list[Operation]:
+def _draw_history(
+    draw: st.DrawFn, processes: int, steps: st.SearchStrategy[list[_Step]], arbitrary_results: bool
+) -> list[Operation]:
     """Draw the steps, and return the operations that they make."""
-    return _HistoryBuilder(processes, lies).all(draw(steps))
+    return _HistoryBuilder(processes, arbitrary_results).build(draw(steps))
 
 
 @dataclass(frozen=True)
 class _Step:
-    """The next step of a process, whichever is due: call, take effect, return. `lost` means that it never returns."""
+    """Advances a process by one phase: call, take effect or return. With `lost`, a pending call never returns."""
 
     process: int
     f: str
@@ -138,17 +142,17 @@ class _Step:
     lost: bool
 
 
-def _steps(processes: int, most: int, values: int, cas: bool) -> st.SearchStrategy[list[_Step]]:
+def _step_lists(processes: int, max_operations: int, values: int, cas: bool) -> st.SearchStrategy[list[_Step]]:
     numbers = st.integers(1, values)
     names = st.sampled_from(["read", "write", *(["cas"] if cas else [])])
     lost = st.integers(0, 9).map(lambda number: number == 9)
     step = st.builds(_Step, st.integers(0, processes - 1), names, numbers, numbers, lost)
-    return st.lists(step, max_size=3 * most)
+    return st.lists(step, max_size=3 * max_operations)
 
 
 @dataclass
 class _Call:
-    """An open operation. `observed` is the value that it found when it took effect."""
+    """A pending operation. `observed` is the value that it found when it took effect."""
 
     f: str
     value: object
@@ -164,53 +168,53 @@ class _HistoryBuilder:
     """Builds a history: each step advances one process, and operations take effect on an actual register."""
 
     processes: int
-    lies: bool
+    arbitrary_results: bool
     register: object = None
-    open: dict[int, _Call] = field(default_factory=dict)
+    pending: dict[int, _Call] = field(default_factory=dict)
     retired: Counter[int] = field(default_factory=Counter)
     operations: list[Operation] = field(default_factory=list)
 
-    def all(self, steps: Sequence[_Step]) -> list[Operation]:
+    def build(self, steps: Sequence[_Step]) -> list[Operation]:
         """Return all operations, by call time. Times are the numbers of the steps."""
         for time, step in enumerate(steps):
-            call = self.open.get(step.process)
+            call = self.pending.get(step.process)
             if call is None:
-                self._call(step, time)
+                self._invoke(step, time)
             elif step.lost:
-                self._end(step.process, None)
+                self._complete(step.process, None)
             elif call.done:
-                self._end(step.process, time)
+                self._complete(step.process, time)
             else:
-                self._take_place(call, step)
-        for process in list(self.open):
-            self._end(process, None)
+                self._take_effect(call, step)
+        for process in list(self.pending):
+            self._complete(process, None)
         if not any(operation.returned for operation in self.operations):  # otherwise the verdict would be unknown
-            self.operations.append(self._last_read(len(steps)))
+            self.operations.append(self._build_final_read(len(steps)))
         return sorted(self.operations, key=lambda operation: operation.call_time or 0)
 
-    def _last_read(self, time: int) -> Operation:
+    def _build_final_read(self, time: int) -> Operation:
         """Return a final read by a new process."""
         number = self.processes * (1 + max(self.retired.values(), default=0))
         return Operation(f="read", process=number, result=self.register, call_time=time, return_time=time + 1)
 
-    def _call(self, step: _Step, time: int) -> None:
+    def _invoke(self, step: _Step, time: int) -> None:
         value = {"read": None, "write": step.value, "cas": (step.value, step.other)}[step.f]
         number = step.process + self.processes * self.retired[step.process]
-        self.open[step.process] = _Call(step.f, value, number, time)
+        self.pending[step.process] = _Call(step.f, value, number, time)
 
-    def _take_place(self, call: _Call, step: _Step) -> None:
-        call.done, call.observed = True, step.other if self.lies else self.register
+    def _take_effect(self, call: _Call, step: _Step) -> None:
+        call.done, call.observed = True, step.other if self.arbitrary_results else self.register
         if call.f == "write":
             self.register = call.value
         elif isinstance(call.value, tuple):
             old, new = call.value
-            matches = step.value == step.other if self.lies else old == self.register
+            matches = step.value == step.other if self.arbitrary_results else old == self.register
             call.status = "ok" if matches else "fail"
             self.register = new if matches else self.register
 
-    def _end(self, process: int, time: int | None) -> None:
+    def _complete(self, process: int, time: int | None) -> None:
         """Record the operation. A process that got no reply is retired, and a new one replaces it."""
-        call = self.open.pop(process)
+        call = self.pending.pop(process)
         status: Status = "info" if time is None else call.status
         self.operations.append(
             Operation(

@@ -14,6 +14,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes
+from splitbrain.checkers.models.anomaly_names import LABELS, AnomalyName
 
 
 def sequence(text, key=None):
@@ -125,6 +126,15 @@ def test_every_anomaly_of_a_string_is_named(model, text, expected):
 )
 def test_the_reason_calls_the_anomaly_by_its_name(model, text, ending):
     assert check(sequence(text), model).reason.endswith(ending)
+
+
+def test_labels_are_replaced_whatever_their_wording(monkeypatch):
+    monkeypatch.setitem(LABELS, AnomalyName.STALE_READ, " (old)")
+    monkeypatch.setitem(LABELS, AnomalyName.LOST_WRITE, " (gone)")
+    violation = check(sequence("write 1; read; read"), "register").violation
+    assert violation.sentence.endswith(" in between (gone)")
+    assert violation.label is AnomalyName.LOST_WRITE
+    assert type(violation.sentence) is str  # msgspec cannot encode a subclass
 
 
 def test_one_read_shows_a_lost_write_only_after_a_fault():

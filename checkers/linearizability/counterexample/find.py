@@ -23,6 +23,7 @@ from splitbrain.checkers.linearizability.counterexample.possible_states import M
 from splitbrain.checkers.linearizability.counterexample.prefix import list_by_return
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.anomaly_names import get_label
 from splitbrain.checkers.models.queues import merge_unobserved_values
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import Violation
@@ -77,6 +78,7 @@ def find_counterexample(
         window=tuple(example.operations),
         judge=example.model,
         sentence=format_sentence(blocked, key, explanation, history.source),
+        label=get_label(explanation),
         shortest=example.is_minimal,
         span=span,
     )
@@ -113,6 +115,7 @@ def confirm_core(
         window=tuple(example.operations),
         judge=example.model,
         sentence=format_sentence(blocked, key, explanation, history.source),
+        label=get_label(explanation),
         shortest=len(example.operations) == 1,
         span=span,
     )

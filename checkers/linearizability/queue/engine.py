@@ -21,6 +21,7 @@ from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_kernel as k
 from splitbrain.checkers.linearizability.queue.encoding import QueueRows, encode_operations
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 
 EVENTS_PER_CALL = 1 << 15
 WORDS_PER_OPERATION = 24
@@ -186,7 +187,8 @@ class _PrefixSweeper:
         if last != deadline:
             sentence = f", but {describe_operation(self._operations[stuck])}{sentence}"
         blocked = ~int(sweep.events[max(last, self._backend.compile_inline(k.find_last_return)(sweep, deadline))])
-        return _reject(core, sentence, blocked)
+        anomaly = AnomalyName.OUT_OF_ORDER if own_add and self._discipline is not None else AnomalyName.LOST_ELEMENT
+        return _reject(core, add_label(sentence, anomaly), blocked)
 
     def _get_operations(self, indexes: Iterable[int]) -> list[Operation]:
         return [self._operations[index] for index in indexes]
@@ -209,11 +211,10 @@ def _describe_surplus_removal(others: Sequence[Operation]) -> str:
 
 def _describe_blocked_removal(blockers: Sequence[Operation], indeterminate: int, discipline: int | None) -> str:
     """Return what is wrong with a removal, given the adds that block it. `discipline` is None if it found nothing."""
-    anomaly = "a lost element" if discipline is None else "out of order"
     if len(blockers) > 1 or indeterminate:
         where = "there" if discipline is None else "in its way"
         despite = f", even if unfinished operations took {indeterminate}" if indeterminate else ""
-        return f" while one of {format_values([op.value for op in blockers])} was always {where}{despite}: {anomaly}"
+        return f" while one of {format_values([op.value for op in blockers])} was always {where}{despite}"
     if discipline is None:
-        return f" after {describe_operation(blockers[0])}, and nothing had taken that: {anomaly}"
-    return f" before {format_value(blockers[0].value)}, which {WHY_BLOCKING[discipline]}: {anomaly}"
+        return f" after {describe_operation(blockers[0])}, and nothing had taken that"
+    return f" before {format_value(blockers[0].value)}, which {WHY_BLOCKING[discipline]}"

@@ -29,6 +29,7 @@ from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
 from splitbrain.checkers.linearizability.register.encoding import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
 from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 
 NAME = "register"
 FAILED_ON_EXPECTED_VALUE = ", which is the value that it wanted to replace"
@@ -221,8 +222,12 @@ SENTENCES = {
     k.NEVER_WRITTEN: NEVER_WRITTEN_SENTENCE,
     k.CONSUMED_TWICE: ", but another cas had replaced the same value, which was there only once: a lost update",
     k.CAS_CYCLE: ", but each of these cas needs a value that another one wrote, so none can come first",
-    k.CHAIN_ORDER: ", but a value was seen after a cas had replaced it or a later operation had returned: a stale read",
+    k.CHAIN_ORDER: add_label(
+        ", but a value was seen after a cas had replaced it or a later operation had returned", AnomalyName.STALE_READ
+    ),
     k.OVERLAP: ", but each of two values, written only once, was current both before and after the other",
-    k.NESTED: ", but a value was written and seen only while another one, written only once, was current before and "
-    "after: a stale read",
+    k.NESTED: add_label(
+        ", but a value was written and seen only while another one, written only once, was current before and after",
+        AnomalyName.STALE_READ,
+    ),
 }

@@ -1,4 +1,4 @@
-"""Replay a schedule of transactions, without a look at the graph that it came from. O(n).
+"""Replay a schedule of transactions, independently of the graph that it came from. O(n).
 
 A schedule has t where transaction t takes its snapshot, and ~t where it commits.
 """
@@ -9,30 +9,33 @@ from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, READ, WRITE, Table
 
 
-def fill(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:
-    """Write the schedule that an order of nodes stands for, and its commits alone. Return the number of these."""
-    moments = count = 0
+def fill_schedule(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:
+    """Convert an order of graph nodes to a schedule and a commit order. Return the number of commits."""
+    length = count = 0
     for node in interruptible(order):
         transaction = node // width
         if transaction < len(committed) and committed[transaction] == 1:
             if node % width == 1:
-                schedule[moments] = transaction
-                moments += 1
+                schedule[length] = transaction
+                length += 1
             if node % width == width - 1:
-                schedule[moments], commits[count] = ~transaction, transaction
-                moments, count = moments + 1, count + 1
+                schedule[length], commits[count] = ~transaction, transaction
+                length, count = length + 1, count + 1
     return count
 
 
-def respects_replies(table: Table, schedule: Integers, time: int) -> bool:
-    """Return whether all that succeeded and none that failed take place, in the order of PROCESS, REALTIME or NONE."""
+def verify_outcomes_and_order(table: Table, schedule: Integers, time: int) -> bool:
+    """Return whether the schedule has every successful transaction and no failed one, and respects `time`.
+
+    `time` is PROCESS, REALTIME or NONE.
+    """
     count = len(table.status)
     snapshot, commit, latest = [NONE] * count, [NONE] * count, [NONE] * count
-    for moment, event in enumerate(interruptible(schedule)):
+    for index, event in enumerate(interruptible(schedule)):
         if event >= 0 and snapshot[event] == NONE and table.status[event] != FAIL:
-            snapshot[event] = moment
+            snapshot[event] = index
         elif event < 0 and snapshot[~event] != NONE and commit[~event] == NONE:
-            commit[~event] = moment
+            commit[~event] = index
         else:
             return False
     for event in interruptible(table.events):
@@ -48,7 +51,7 @@ def respects_replies(table: Table, schedule: Integers, time: int) -> bool:
     return True
 
 
-def reads_snapshots(table: Table, schedule: Integers) -> bool:
+def verify_snapshot_reads(table: Table, schedule: Integers) -> bool:
     """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
     position = [NONE] * len(table.key)  # of each write among those of its key
     writer, written, committed = [NONE] * table.keys, [0] * table.keys, [0] * table.keys
@@ -68,31 +71,31 @@ def reads_snapshots(table: Table, schedule: Integers) -> bool:
                 first, end = table.first_value[step], table.first_value[step + 1]
                 if end - first != (visible if table.are_lists else min(visible, 1)):
                     return False
-                for place in range(first, end):
-                    if table.values[place] == NONE or position[table.values[place]] != visible - (end - place):
+                for index in range(first, end):
+                    if table.values[index] == NONE or position[table.values[index]] != visible - (end - index):
                         return False
     return True
 
 
-def reads_committed(table: Table, commits: Integers, seen: Integers) -> bool:
-    """Return whether each read saw a version that these commits make before its own."""
-    position, moment, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
-    for now, transaction in enumerate(interruptible(commits)):
+def verify_committed_reads(table: Table, commits: Integers, seen: Integers) -> bool:
+    """Return whether each read saw a version that exists by the time its own transaction commits."""
+    position, commit_index, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
+    for current, transaction in enumerate(interruptible(commits)):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
-            moment[step] = now
+            commit_index[step] = current
             if table.action[step] == WRITE:
                 position[step] = written[table.key[step]] if table.are_lists else 0
                 written[table.key[step]] += 1
     for read in interruptible(range(len(seen))):
-        for place in range(seen[read]):
-            write = table.values[table.first_value[read] + place]
-            if position[write] != place or moment[write] > moment[read]:
+        for index in range(seen[read]):
+            write = table.values[table.first_value[read] + index]
+            if position[write] != index or commit_index[write] > commit_index[read]:
                 return False
     return True
 
 
-def reads_uncommitted(table: Table, commits: Integers, seen: Integers, final: Integers) -> bool:
-    """Return whether each read saw the writers of its key in the order of these commits, all but the last finished."""
+def verify_uncommitted_reads(table: Table, commits: Integers, seen: Integers, final: Integers) -> bool:
+    """Return whether each read saw the writers of its key in commit order, and the final write of all but the last."""
     position, writers = [NONE] * len(seen), [0] * table.keys
     for transaction in interruptible(commits):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
@@ -100,8 +103,8 @@ def reads_uncommitted(table: Table, commits: Integers, seen: Integers, final: In
                 position[step] = writers[table.key[step]] if table.are_lists else 0
                 writers[table.key[step]] += final[step] == step
     for read in interruptible(range(len(seen))):
-        for place in range(seen[read]):
-            write = table.values[table.first_value[read] + place]
-            if position[write] != place or (place < seen[read] - 1 and final[write] != write):
+        for index in range(seen[read]):
+            write = table.values[table.first_value[read] + index]
+            if position[write] != index or (index < seen[read] - 1 and final[write] != write):
                 return False
     return True

@@ -17,13 +17,13 @@ from msgspec.structs import asdict
 
 from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
-from splitbrain.checkers.formats.files import history_in
-from splitbrain.checkers.formats.reader import USUAL
+from splitbrain.checkers.formats.files import resolve_history_path
+from splitbrain.checkers.formats.reader import DEFAULT_CONVENTIONS
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
-from splitbrain.checkers.inference.initial_value import read_initial_value
+from splitbrain.checkers.inference.initial_value import parse_initial_value
 from splitbrain.checkers.linearizability.counterexample import serialize as explained
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
@@ -95,7 +95,7 @@ class Report(NamedTuple):
 class CheckOptions(NamedTuple):
     """The options of `splitbrain check` that determine how a history file is interpreted."""
 
-    conventions: formats.Conventions = USUAL
+    conventions: formats.Conventions = DEFAULT_CONVENTIONS
     model: str = AUTO
     init: str = "null"
     isolation: str | None = None
@@ -132,7 +132,7 @@ def find_history_file(path: Path) -> Path | None:
         return path
     if not any((path / name).exists() for name in (HISTORY, DEFINITION, RESULTS, SUMMARY)):
         with suppress(HistoryError):
-            return Path(history_in(path))
+            return Path(resolve_history_path(path))
     return None
 
 
@@ -240,20 +240,20 @@ def _check_with_workload(history: History, limit_s: float, workload: str = "", i
         instance = WORKLOADS.find(workload)()
         instance.isolation = isolation
         return instance.check(history, budget)
-    return _check_with_options(formats.Reading(history, "jsonl", keyed=False), DEFAULT_CHECK_OPTIONS, budget)
+    return _check_with_options(formats.LoadedHistory(history, "jsonl", keyed=False), DEFAULT_CHECK_OPTIONS, budget)
 
 
-def _check_with_options(reading: formats.Reading, options: CheckOptions, budget: Budget) -> Result:
+def _check_with_options(reading: formats.LoadedHistory, options: CheckOptions, budget: Budget) -> Result:
     """Check a history as `splitbrain check` does.
 
     If no model can be inferred, the verdict is unknown. Raises `ModelError` if an explicit model or isolation level
     does not fit.
     """
-    initial = read_initial_value(options.init, DEFAULT_LIMITS)
+    initial = parse_initial_value(options.init, DEFAULT_LIMITS)
     try:
         return (
             ModelCheck(reading, options.model, initial, Meter(budget, PausableClock()), isolation=options.isolation)
-            .judged()
+            .run()
             .result
         )
     except ModelError as error:

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
-from splitbrain.checkers.svg.cycle import cycle_svg
-from splitbrain.checkers.svg.history import STYLE, WIDTH, picture
+from splitbrain.checkers.svg.cycle import render_cycle_svg
+from splitbrain.checkers.svg.history import STYLE, WIDTH, draw_counterexample
 from splitbrain.harness.report.html import escape_html, render_table
 from splitbrain.harness.report.page.failure_context import ContextItem
 from splitbrain.harness.run.timeline import TimelineEntry
@@ -24,7 +24,7 @@ def render_counterexample(example: Counterexample | IsolationAnomaly, context: S
     """Render a counterexample or an isolation anomaly. `context` describes the faults and leaders at that time."""
     if isinstance(example, IsolationAnomaly):
         return _render_anomaly(example, context)
-    drawing = picture(example)
+    drawing = draw_counterexample(example)
     view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{escape_html(example.sentence)}"'
     key = "" if example.key is None else f" of key {escape_html(example.key)}"
     size = f"{example.size} of {example.operations} operations{key}"
@@ -43,7 +43,7 @@ def _render_anomaly(anomaly: IsolationAnomaly, context: Sequence[ContextItem]) -
     return _render_section(
         f"Anomaly: {escape_html(anomaly.title)}",
         _render_context([*context, ContextItem("Rules out", escape_html(", ".join(anomaly.rules_out)))]),
-        f'<div class="wide" tabindex="0">{cycle_svg(anomaly)}</div>',
+        f'<div class="wide" tabindex="0">{render_cycle_svg(anomaly)}</div>',
         f'<details><summary>As text</summary><pre tabindex="0">{_escape_lines(anomaly.table())}</pre></details>',
     )
 

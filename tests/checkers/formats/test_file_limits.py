@@ -13,7 +13,7 @@ import pytest
 from splitbrain.checkers import Budget, Event, History, HistoryError, Operation, Verdict, check, formats
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.formats.files import UNPACKED_FREELY, open_binary
+from splitbrain.checkers.formats.files import RATIO_EXEMPT_BYTES, open_binary
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits
@@ -125,18 +125,18 @@ def test_a_line_without_an_end_is_never_held(tmp_path: Path) -> None:
 def test_a_bomb_is_refused_before_it_has_unpacked(tmp_path: Path) -> None:
     path = tmp_path / "bomb.gz"
     unpacked = (b" " * 999 + b"\n") * 18_000
-    assert len(unpacked) > UNPACKED_FREELY
+    assert len(unpacked) > RATIO_EXEMPT_BYTES
     path.write_bytes(gzip.compress(unpacked))
     with pytest.raises(
         HistoryError, match=r"bomb\.gz: it unpacks to more than 100 times its size; decompress it first"
     ):
         formats.read(path, limits=FileLimits(ratio=100))
     with open_binary(path, limits=FileLimits(ratio=2000)) as lines:
-        assert sum(map(len, lines.blocks())) == len(unpacked)
+        assert sum(map(len, lines.read_blocks())) == len(unpacked)
 
 
 def test_a_small_file_may_pack_as_well_as_it_does(tmp_path: Path) -> None:
-    path = file(tmp_path, gzip.compress((WRITE % (1, 1)).encode() + b"\n" * (UNPACKED_FREELY - 1000)))
+    path = file(tmp_path, gzip.compress((WRITE % (1, 1)).encode() + b"\n" * (RATIO_EXEMPT_BYTES - 1000)))
     assert len(formats.read(path)) == 1
 
 
@@ -255,5 +255,5 @@ def test_a_pipe_that_nobody_writes_to_is_waited_for_as_long_as_there_is_time(tmp
 def test_events_may_still_be_read_line_by_line(tmp_path: Path) -> None:
     path = file(tmp_path, (WRITE % (1, 1)) * 3)
     with open_binary(path) as lines:
-        found: Iterator[tuple[int, Event]] = jsonl.events(lines, "h", "error")
+        found: Iterator[tuple[int, Event]] = jsonl.parse_events(lines, "h", "error")
         assert [number for number, _ in found] == [1, 2, 3, 4, 5, 6]

@@ -174,10 +174,10 @@ def test_events_are_taken_one_by_one_as_they_are_read() -> None:
     read: list[int] = []
     lines = (line % kind for kind in itertools.cycle((b"invoke", b"ok")))
     counted = (read.append(1) or one for one in lines)  # type: ignore[func-returns-value]
-    split, stream = independent_keys.split(jepsen_edn.events(counted, "h"), "h", "auto")
+    split, stream = independent_keys.split_keys(jepsen_edn.parse_events(counted, "h"), "h", "auto")
     assert split
     assert next(stream)[1].key == 7
-    assert len(read) == 2 * independent_keys.LOOK - 1
+    assert len(read) == 2 * independent_keys.SAMPLE_INVOCATIONS - 1
 
 
 def test_what_the_nemesis_says_first_hides_no_keys(tmp_path: Path) -> None:

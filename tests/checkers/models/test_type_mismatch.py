@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.counterexample.serialize import seriali
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes
-from splitbrain.checkers.svg.document import svg
+from splitbrain.checkers.svg.document import render_svg
 from support.check_command import run
 from support.checker_oracle import register_history
 
@@ -117,7 +117,7 @@ def test_a_mistyped_reply_among_well_typed_ones_is_corrupt(case, keys, step, eng
     result = check(history(*updates, *reads), model_of(case), engine=engine)
     assert result.verdict == "invalid"
     assert json.dumps(ZEROS) in result.reason
-    assert svg(result.violation or result.anomaly)
+    assert render_svg(result.violation or result.anomaly)
     assert msgspec.json.encode(result.anomaly or serialize_violation(result.violation))
     if violation := result.violation:
         assert search(violation.window, violation.judge, Meter(Budget())).answer is Answer.NOT_LINEARIZABLE

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.loader import get_python_backend
-from splitbrain.checkers.svg.document import svg
+from splitbrain.checkers.svg.document import render_svg
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.levels import LEVELS, level_named
+from splitbrain.checkers.transactions.levels import LEVELS, get_level
 from splitbrain.checkers.transactions.table import Transactions
 from support import ROOT
 from support.isolation_oracle import compare, random_history, recorded, replay
@@ -64,9 +64,9 @@ def test_each_anomaly_is_what_the_guide_says(name, lines, strongest):
     made = history(*lines.split("`<br>`"))
     result = check(made, "list-append")
     assert found(result) == (name, strongest)
-    assert result.anomaly.title in "".join(ElementTree.fromstring(svg(result.anomaly)).itertext())
+    assert result.anomaly.title in "".join(ElementTree.fromstring(render_svg(result.anomaly)).itertext())
     for level in LEVELS:
-        holds = strongest != "none" and level_named(strongest).implies(level)
+        holds = strongest != "none" and get_level(strongest).implies(level)
         assert check(made, "list-append", isolation=level.name).exit_code == (0 if holds else 1)
 
 
@@ -116,7 +116,7 @@ def test_a_file_of_jepsen_may_have_any_values_and_other_operations(tmp_path):
     anomaly = check(made, models.guess(made)).anomaly
     assert msgspec.json.decode(msgspec.json.encode(anomaly), type=type(anomaly)).rule == "G-single"
     assert "\x1b" not in anomaly.table()
-    assert "<a>" not in svg(anomaly)
+    assert "<a>" not in render_svg(anomaly)
     assert check(made.part([0]), "list-append").verdict is Verdict.UNKNOWN
 
 
@@ -180,11 +180,11 @@ def test_a_history_in_which_nothing_succeeded_proves_nothing():
     ],
 )
 def test_a_wrong_order_does_not_replay(level, lines):
-    graph = LevelGraph(Transactions(history(*lines), True, get_python_backend(), Meter(Budget())), level_named(level))
-    graph.replayed()
+    graph = LevelGraph(Transactions(history(*lines), True, get_python_backend(), Meter(Budget())), get_level(level))
+    graph.replay_order()
     graph.order.reverse()
     with pytest.raises(AssertionError, match="does not replay"):
-        graph.replayed()
+        graph.replay_order()
 
 
 @pytest.mark.parametrize(

@@ -43,16 +43,18 @@ def test_a_run_directory_is_checked_by_its_history(tmp_path: Path) -> None:
 def test_a_check_that_crashes_or_is_killed_does_not_affect_those_of_other_files(
     good: Path, bad: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    check = check_command._check
+    check = check_command._check_with_deadline
 
-    def sometimes(request: check_command.FileCheck) -> check_command.Checked:
+    def sometimes(request: check_command.FileCheck) -> check_command.FileResult:
         if request.path.name == "large.jsonl":
             os.kill(os.getpid(), signal.SIGKILL)
         if request.path.name == "strange.jsonl":
             raise MemoryError
         return check(request)
 
-    monkeypatch.setattr(check_command, "_check", sometimes)  # the processes are forked, and so have it too
+    monkeypatch.setattr(
+        check_command, "_check_with_deadline", sometimes
+    )  # the processes are forked, and so have it too
     large, strange = (history(tmp_path / name, 1) for name in ("large.jsonl", "strange.jsonl"))
     result = run(large, good, strange, bad, "--json")
     assert result.exit_code == 1

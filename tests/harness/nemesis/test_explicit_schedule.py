@@ -37,7 +37,7 @@ def simulated(tmp_path):
         environment = SimEnvironment(test.nodes, lambda notice: None, Raft(), test.seed, directory.path)
         results = run(validate_test(test), environment, Raft(), directory)
         with jsonl.open_binary(directory.history) as lines:
-            return results, [event for _, event in jsonl.events(lines, "history", "error")]
+            return results, [event for _, event in jsonl.parse_events(lines, "history", "error")]
 
     return simulated
 

@@ -29,7 +29,7 @@ every_run = pytest.mark.parametrize("run", RUNS, ids=lambda run: run.name)
 
 def events_of(run):
     with open_binary(run / HISTORY) as lines:
-        return [event for _, event in jsonl.events(lines, HISTORY, "error")]
+        return [event for _, event in jsonl.parse_events(lines, HISTORY, "error")]
 
 
 def results_of(run):

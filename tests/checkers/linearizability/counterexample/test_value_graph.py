@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.counterexample.value_graph import (
     build_value_graph,
     find_shortest_cycle,
 )
-from splitbrain.checkers.svg.document import svg
+from splitbrain.checkers.svg.document import render_svg
 from support.checker_oracle import register_history
 
 
@@ -48,7 +48,7 @@ def violation_of(operations: list[Operation], model: Model) -> tuple[list[Edge],
     told = add_writers(result.violation.window, result.violation.prefix, result.violation.judge)
     graph = build_value_graph(told, result.violation.judge)
     assert graph is not None
-    return find_shortest_cycle(graph), svg(result.violation)
+    return find_shortest_cycle(graph), render_svg(result.violation)
 
 
 @pytest.mark.parametrize("name", CONTRADICTIONS)
@@ -99,4 +99,4 @@ def test_text_in_a_picture_is_escaped() -> None:
     bad = [Operation(f="read", result="<b>&", call_time=0, return_time=1)]
     violation = check(bad, models.register("")).violation
     assert violation is not None
-    assert "&lt;b&gt;&amp;" in svg(violation)
+    assert "&lt;b&gt;&amp;" in render_svg(violation)

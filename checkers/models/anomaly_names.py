@@ -1,0 +1,45 @@
+"""The names of anomalies, and the labels that end an explanation, such as ": a stale read".
+
+An engine sees too little of the history to tell a stale read from a lost write, so `anomalies.classify` may replace its
+label. For that purpose an explanation carries its label as data.
+"""
+
+from enum import StrEnum
+
+
+class AnomalyName(StrEnum):
+    """The kind of a violation of a built-in model. Signatures contain these strings, so they must not change."""
+
+    STALE_READ = "stale read"
+    LOST_WRITE = "lost write"
+    LOST_ELEMENT = "lost element"
+    DUPLICATE = "duplicated element"
+    UNEXPECTED_VALUE = "unexpected value"
+    OUT_OF_ORDER = "out of order"
+    WRONG_TOTAL = "wrong total"
+
+
+LABELS = {
+    AnomalyName.STALE_READ: ": a stale read",
+    AnomalyName.LOST_WRITE: ": a lost write",
+    AnomalyName.LOST_ELEMENT: ": a lost element",
+    AnomalyName.OUT_OF_ORDER: ": out of order",
+}
+
+
+class _LabelledExplanation(str):
+    """An explanation that ends with `LABELS[label]`."""
+
+    label: AnomalyName
+
+
+def add_label(explanation: str, name: AnomalyName) -> str:
+    """Append the label of an anomaly. Call this last: a string that is built from the result has no label."""
+    labelled = _LabelledExplanation(explanation + LABELS[name])
+    labelled.label = name
+    return labelled
+
+
+def get_label(explanation: str) -> AnomalyName | None:
+    """Return the name that was passed to `add_label`, or None for a plain string, such as that of a custom rule."""
+    return explanation.label if isinstance(explanation, _LabelledExplanation) else None
