@@ -120,7 +120,11 @@ def _verify_decision(
         raise ModelError(
             f"model {model.name} accepts what it rejected when the {decision.engine} asked; {IMPURE_STEP_HINT}"
         )
-    problem = ", but the budget ran out before it was confirmed" if is_limited else ", which another search denies"
+    problem = (
+        ", but the budget ran out before it was confirmed"
+        if is_limited
+        else ", but the Wing-Gong search did not confirm it"
+    )
     return result(verdict=Verdict.UNKNOWN, reason=f"the {decision.engine} found a contradiction{problem}")
 
 

@@ -154,8 +154,8 @@ ENGINES_IN_ORDER = (
     Engine("walk", _is_search_slow_to_start, _run_sequential, "the order of completions decides it"),
     Engine("versions", lambda problem: problem.model.versioned, _run_versions, "replies carry version numbers"),
     Engine("register", _has_unique_values, _run_register, "every value read was written once"),
-    Engine("greedy", _is_concurrent_register, _run_greedy, "so many operations overlap that the first try fits"),
-    Engine(QUEUE_ENGINE, _is_queue, _run_queue, "each value is put once and taken once"),
+    Engine("greedy", _is_concurrent_register, _run_greedy, "so many operations overlap that a greedy order is legal"),
+    Engine(QUEUE_ENGINE, _is_queue, _run_queue, "each value is added and removed at most once"),
     Engine(
         "results",
         lambda problem: problem.model.likely_order is not None,

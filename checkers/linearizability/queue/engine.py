@@ -28,7 +28,7 @@ WORDS_PER_OPERATION = 24
 MAX_SWEEPS = 64
 MAX_BISECTED_OPERATIONS = 20_000  # above this, the failing prefix need not be the shortest
 SMALL_CORE = 10
-WHY_BLOCKING = {k.FIFO: "had been put first", k.LIFO: "was on top of it", k.PRIORITY: "is smaller and was there"}
+WHY_BLOCKING = {k.FIFO: "had been enqueued first", k.LIFO: "was on top of it", k.PRIORITY: "is smaller and was there"}
 
 
 def decide(history: History, model: Model, meter: Meter, backend: Backend) -> Decision | None:
@@ -203,18 +203,18 @@ def _reject(core: Sequence[int], sentence: str, blocked: int) -> Decision:
 def _describe_surplus_removal(others: Sequence[Operation]) -> str:
     """Return what is wrong with a removal, given the others that returned its value, one for each add."""
     if not others:
-        return ", which nothing had put"
+        return ", which was never added"
     times = "once" if len(others) == 1 else f"{len(others)} times"
     who = " and ".join(f"process {op.process}" for op in others[:3])
-    return f", which was put {times} and had been taken by {who}: delivered twice"
+    return f", which was added {times} and had already been removed by {who}: delivered twice"
 
 
 def _describe_blocked_removal(blockers: Sequence[Operation], indeterminate: int, discipline: int | None) -> str:
     """Return what is wrong with a removal, given the adds that block it. `discipline` is None if it found nothing."""
     if len(blockers) > 1 or indeterminate:
-        where = "there" if discipline is None else "in its way"
-        despite = f", even if unfinished operations took {indeterminate}" if indeterminate else ""
+        where = "there" if discipline is None else "ahead of it"
+        despite = f", even if indeterminate operations removed {indeterminate}" if indeterminate else ""
         return f" while one of {format_values([op.value for op in blockers])} was always {where}{despite}"
     if discipline is None:
-        return f" after {describe_operation(blockers[0])}, and nothing had taken that"
+        return f" after {describe_operation(blockers[0])}, and nothing had removed that element"
     return f" before {format_value(blockers[0].value)}, which {WHY_BLOCKING[discipline]}"

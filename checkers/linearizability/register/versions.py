@@ -189,11 +189,11 @@ def explain_impossible_reply(op: Operation, initial: State) -> str:
     if op.f == "cas" and op.status == "fail" and op.actual == cas_argument(op)[0]:
         return ", which is the value that it wanted to replace"
     if is_update(op) and op.version < 1:
-        return ", but an update makes version 1 at least"
+        return ", but an update creates version 1 or higher"
     if op.version == 0:
         return f", but version 0 is the initial value, {format_value(initial)}"
     if op.f == "cas" and is_update(op) and op.version == 1:
-        return f", but what had version 0 was the initial value, {format_value(initial)}"
+        return f", but version 0 was the initial value, {format_value(initial)}"
     return ""
 
 

@@ -89,7 +89,7 @@ FAULTS: dict[str, tuple[str, list[Step], str]] = {
         [ENQUEUE, ("dequeue", None, 1), ("dequeue", None, 1)],
         "delivered twice",
     ),
-    "strange value": ("unordered-queue", [("dequeue", None, 1)], "dequeued 1, which nothing had put"),
+    "strange value": ("unordered-queue", [("dequeue", None, 1)], "dequeued 1, which was never added"),
     "lost addition": ("counter", [ADD, ADD, ("read", None, 1)], "the total was 2"),
     "two holders": ("lock", [("acquire", "a", None), ("acquire", "b", None)], "two holders"),
     "old token": (

@@ -188,7 +188,7 @@ def op(f: str, value: object, result: object, call: int, back: int, process: int
             "queue",
             [op("enqueue", 1, None, 0, 1), op("enqueue", 2, None, 2, 3), op("dequeue", None, 2, 4, 5)],
             3,
-            "dequeued 2 before 1, which had been put first: out of order",
+            "dequeued 2 before 1, which had been enqueued first: out of order",
         ),
         (
             "queue",
@@ -199,7 +199,7 @@ def op(f: str, value: object, result: object, call: int, back: int, process: int
                 op("dequeue", None, None, 5, 6),
             ],
             4,
-            "one of 1, 2 was always there, even if unfinished operations took 1",
+            "one of 1, 2 was always there, even if indeterminate operations removed 1",
         ),
         (
             "stack",

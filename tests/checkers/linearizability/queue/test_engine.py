@@ -72,7 +72,7 @@ def test_a_thousand_operations_need_no_search(name, unfinished):
 def test_the_second_take_is_blamed_even_if_the_put_returns_after_it(name, put, take, budget):
     violation = check(timed((put, 1, 0, 9), (take, 1, 1, 2), (take, 1, 3, 4)), name, budget=budget).violation
     assert violation.blocked.process == 2
-    assert "had been taken by process 1: delivered twice" in violation.sentence
+    assert "had already been removed by process 1: delivered twice" in violation.sentence
 
 
 def test_the_first_violation_is_named_even_if_it_is_among_repeated_values():
@@ -95,7 +95,7 @@ def test_a_later_take_shows_that_no_unfinished_one_got_the_value():
     lost = Operation(process=9, f="dequeue", call_time=0)
     assert check([lost, *operations[:3]], "queue").verdict is Verdict.VALID
     assert check([lost, *operations], "queue").violation.sentence == (
-        "process 3 dequeued 1, but process 2 dequeued 2 before 1, which had been put first: out of order"
+        "process 3 dequeued 1, but process 2 dequeued 2 before 1, which had been enqueued first: out of order"
     )
 
 
@@ -106,7 +106,7 @@ def test_one_more_lost_value_than_unfinished_takes_is_confirmed(name):
     rest = [*((take, None, 2 * n, None) for n in range(30)), (take, None, 100, 101)]
     assert check(timed(*puts[1:], *rest), name).verdict is Verdict.VALID
     result = check(timed(*puts, *rest), name, budget=Budget(steps=100_000))
-    assert "even if unfinished operations took 30: a lost element" in result.reason
+    assert "even if indeterminate operations removed 30: a lost element" in result.reason
 
 
 @pytest.mark.parametrize("engine", ["auto", "search", "reference"])

@@ -89,7 +89,7 @@ def test_without_a_record_it_is_skipped_with_all_and_missing_if_named(monkeypatc
     assert named.reason == "inconclusive: no events took place"
     assert "add a fault" in named.results.checks["nemesis"].detail
     results = simulate(seed=1, **SMALL, nemesis="all").results
-    assert "no rare trace record" in results.skipped["events"]
+    assert "no trace event triggered it" in results.skipped["events"]
     assert "events" not in results.checks["nemesis"].reason
 
 
