@@ -16,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 from mutants import run_sound
 
-from splitbrain.harness.options import RANDOM_TUNING, number_or_word
+from splitbrain.harness.options import RANDOM_TUNING, parse_number_or_word
 
 
 def main() -> int:
@@ -25,7 +25,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--nemesis", default="all")
     parser.add_argument("--time-limit", type=float, default=60)
-    parser.add_argument("--rate", type=number_or_word, default="mixed")
+    parser.add_argument("--rate", type=parse_number_or_word, default="mixed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes")
     chosen = parser.parse_args()
     if min(chosen.seeds, chosen.jobs) < 1:

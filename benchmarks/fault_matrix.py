@@ -31,9 +31,9 @@ from splitbrain.harness.environments import ENVIRONMENTS, namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.random_schedule import draw
+from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
-from splitbrain.harness.nemesis.specs import RecurringFault, parse_nemesis, possible
+from splitbrain.harness.nemesis.specs import RecurringFault, parse_nemesis, select_possible_faults
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.cluster import Cluster
@@ -104,7 +104,7 @@ class Bench:
     async def _faults(self, seed: int, repeat: int) -> list[Measurement]:
         name, random = self._environment.name, Random(seed)
         controller = FaultController(self._environment, self._cluster, self.ledger, Random(f"{seed}/targets"))
-        faults, skipped = possible(parse_nemesis("all", 1.0), self._environment.capabilities, name)
+        faults, skipped = select_possible_faults(parse_nemesis("all", 1.0), self._environment.capabilities, name)
         kinds = [kind for fault in faults if not fault.fault.is_triggered for kind in kinds_of(fault)] * repeat
         measured = [Measurement(kind, name, LACKING, reason) for kind, reason in skipped.items()]
         for kind, fault in track(kinds, f"{name:<7}", console=Console(stderr=True)):
@@ -116,7 +116,7 @@ class Bench:
     ) -> Measurement:
         name = self._environment.name
         try:
-            begun = await controller.begin(fault.fault.requested(draw(fault, random)))
+            begun = await controller.begin(fault.fault.from_request(random_request(fault, random)))
             await self._environment.sleep(OPEN_S)
             ended = await controller.end(fault.fault.name)
             deadline_ns = self._environment.now_ns() + HEALTHY_S * 1e9

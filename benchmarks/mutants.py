@@ -175,7 +175,7 @@ def options_of(bug: str) -> Given:
 
 
 def command(given: Mapping[str, object]) -> str:
-    return shlex.join(["splitbrain", "run", *options.words(given)])
+    return shlex.join(["splitbrain", "run", *options.to_arguments(given)])
 
 
 def search(hunt: Hunt) -> Detection:
@@ -284,7 +284,9 @@ def main() -> int:
     parser.add_argument("--mutant", action="append", choices=MUTANTS, help="all by default, unless there are patches")
     parser.add_argument("--patch", action="extend", nargs="+", default=[], metavar="FILE", help="as from git diff")
     parser.add_argument("--plain", action="store_true", help="--nemesis all, not the options that show each bug")
-    parser.add_argument("--rate", type=options.number_or_word, help="of all runs: operations per second, or mixed")
+    parser.add_argument(
+        "--rate", type=options.parse_number_or_word, help="of all runs: operations per second, or mixed"
+    )
     parser.add_argument("--time-limit", type=float, help="of all runs, in seconds")
     parser.add_argument("--seeds", type=int, default=60, help="seeds to try for each bug")
     parser.add_argument("--sound", type=int, default=1, help="runs of correct nodes with the options of each bug")

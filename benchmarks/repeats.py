@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from splitbrain import simulate
-from splitbrain.harness.options import number_or_word
+from splitbrain.harness.options import parse_number_or_word
 
 
 def run(options: dict[str, Any], schedule: bytes | None = None) -> tuple[str | None, bytes]:
@@ -42,7 +42,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=500)
     parser.add_argument("--schedules", type=int, default=200, help="how many of them to repeat from their schedule too")
     parser.add_argument("--time-limit", type=float, default=60)
-    parser.add_argument("--rate", type=number_or_word, default="mixed")
+    parser.add_argument("--rate", type=parse_number_or_word, default="mixed")
     chosen = parser.parse_args()
     if chosen.seeds < 1:
         parser.exit(254, "--seeds: must be 1 or more\n")

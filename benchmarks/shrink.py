@@ -51,7 +51,7 @@ def verified(shrunk: Row, store: Path) -> Row:
     """Return the outcome of the `CHECKS`, without believing what the command said."""
     test = read_artefact(Path(shrunk["artefact"])).definition
     faults, signature = test.schedule or (), shrunk["recorded_signature"]
-    given: Row = {name: value for name, value in test.options().items() if not options.is_left_out(name, value)}
+    given: Row = {name: value for name, value in test.options().items() if not options.is_omitted(name, value)}
     given |= {"nemesis": "none", "seed": test.seed, "schedule": faults, "operations": test.operations}
     del given["env"]
 

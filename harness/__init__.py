@@ -1,1 +1,1 @@
-"""The test harness: runs a test against a system, injects faults meanwhile, and checks what its clients saw."""
+"""The test harness: runs a workload against a system while injecting faults, and checks the recorded history."""

@@ -1,17 +1,17 @@
-"""The failure rate that runs exclude, by Clopper and Pearson's exact one-sided binomial bound (1934). Pure."""
+"""Upper confidence bounds on a failure rate: the exact one-sided binomial bound of Clopper and Pearson (1934)."""
 
 from __future__ import annotations
 
 import math
 
-_STEPS = 200
-"""The most bisection steps; it reaches neighbouring floats long before."""
+_MAX_BISECTION_STEPS = 200
+"""A safety limit: bisection reaches adjacent floats much earlier."""
 
 
 def upper_bound(failures: int, runs: int, confidence: float = 0.95) -> float:
-    """Return the upper confidence bound on the failure rate; 1 without runs.
+    """Return the upper confidence bound on the failure rate, or 1 if there are no runs.
 
-    At that rate, `1 - confidence` of all campaigns would have so few failures.
+    At that rate, the probability of at most `failures` failures is `1 - confidence`.
     """
     if not 0 <= failures <= runs:
         raise ValueError(f"{failures} failures in {runs} runs")
@@ -20,18 +20,18 @@ def upper_bound(failures: int, runs: int, confidence: float = 0.95) -> float:
     if failures == 0:
         return -math.expm1(math.log1p(-confidence) / runs)
     low, high = failures / runs, 1.0
-    for _ in range(_STEPS):
+    for _ in range(_MAX_BISECTION_STEPS):
         middle = (low + high) / 2
         if not low < middle < high:
             break
-        if at_most(failures, runs, middle) > 1 - confidence:
+        if binomial_cdf(failures, runs, middle) > 1 - confidence:
             low = middle
         else:
             high = middle
     return high
 
 
-def at_most(failures: int, runs: int, rate: float) -> float:
+def binomial_cdf(failures: int, runs: int, rate: float) -> float:
     """Return the probability of at most that many failures if each run fails at that rate. O(failures).
 
     The terms are computed as logarithms, since the first ones may be too small for a float.
@@ -62,5 +62,5 @@ def runs_needed(failures: int, rate: float, confidence: float = 0.95) -> int:
     return high
 
 
-def _log_choose(of: int, count: int) -> float:
-    return math.lgamma(of + 1) - math.lgamma(count + 1) - math.lgamma(of - count + 1)
+def _log_choose(total: int, count: int) -> float:
+    return math.lgamma(total + 1) - math.lgamma(count + 1) - math.lgamma(total - count + 1)

@@ -6,7 +6,7 @@ The entry point turns each exception into one line and an exit code.
 import sys
 
 HEAL_HINT = "`splitbrain heal` removes what is left"
-"""What to do where something could not be stopped or removed."""
+"""The advice to print when something could not be stopped or removed."""
 
 
 class UsageError(Exception):

@@ -1,4 +1,4 @@
-"""Escape untrusted text for a target syntax, so that it is never taken for markup, a command or a control sequence."""
+"""Escape untrusted text for a target syntax, so that it is never read as markup, a command or a control sequence."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ _PLAIN = r"[A-Za-z0-9 _.:,=%+/@()-]*"
 
 def terminal(text: str) -> str:
     r"""Return the text as one line for a terminal: control characters as `\x1b`, and no CI commands."""
-    shown = _without_control(text)
+    escaped = _escape_control(text)
     # CI runners look for commands in the output: `::error::` at the start of a line, `##[error]` anywhere.
-    words = shown.lstrip()
-    if words.startswith("::"):
-        shown = f"{shown[: -len(words)]}\\{words}"
-    return shown.replace("##[", "#\\#[")
+    stripped = escaped.lstrip()
+    if stripped.startswith("::"):
+        escaped = f"{escaped[: -len(stripped)]}\\{stripped}"
+    return escaped.replace("##[", "#\\#[")
 
 
 def lines(text: str) -> list[str]:
@@ -31,15 +31,15 @@ def lines(text: str) -> list[str]:
     return [terminal(line) for line in text.splitlines()]
 
 
-def short(text: str, most: int = 200) -> str:
+def short(text: str, max_length: int = 200) -> str:
     """Return the text as one line for a terminal, truncated if it is long."""
-    shown = terminal(text[: most + 1])
-    return shown if len(shown) <= most else shown[: most - 3] + "..."
+    escaped = terminal(text[: max_length + 1])
+    return escaped if len(escaped) <= max_length else escaped[: max_length - 3] + "..."
 
 
 def markdown(text: str) -> str:
     """Return the text as one line that Markdown renders literally: no markup, HTML, entities or links."""
-    return re.sub(_MARKDOWN, r"\\\1", _without_control(" ".join(text.split())))
+    return re.sub(_MARKDOWN, r"\\\1", _escape_control(" ".join(text.split())))
 
 
 def xml(text: str) -> str:
@@ -49,7 +49,7 @@ def xml(text: str) -> str:
 
 def github(text: str) -> str:
     """Return the text as the message of a GitHub workflow command."""
-    return _without_control(text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A"))
+    return _escape_control(text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A"))
 
 
 def github_property(text: str) -> str:
@@ -59,7 +59,7 @@ def github_property(text: str) -> str:
 
 def shell(text: str) -> str:
     """Return the text as one word of a shell command, in one line."""
-    return shlex.quote(text) if re.search(_CONTROL, text) is None else _ansi_quoted(text)
+    return shlex.quote(text) if re.search(_CONTROL, text) is None else _quote_ansi_c(text)
 
 
 def python(value: str) -> str:
@@ -72,19 +72,19 @@ def docstring(text: str) -> str:
     return terminal(text).replace("\\", "\\\\").replace('"', "'")
 
 
-def _without_control(text: str) -> str:
-    """Return the text with control characters as escapes. Most texts have none, which takes no pattern to find out."""
-    return text if text.isprintable() else re.sub(_CONTROL, _code, text)
+def _escape_control(text: str) -> str:
+    """Replace control characters with escapes. Most strings have none, which `isprintable` detects without a regex."""
+    return text if text.isprintable() else re.sub(_CONTROL, _escape_character, text)
 
 
-def _code(match: re.Match[str]) -> str:
+def _escape_character(match: re.Match[str]) -> str:
     number = ord(match[0])
     if number < 0x100:
         return f"\\x{number:02x}"
     return f"\\u{number:04x}" if number < 0x10000 else f"\\U{number:08x}"
 
 
-def _ansi_quoted(text: str) -> str:
+def _quote_ansi_c(text: str) -> str:
     """Return the text as `$'...'`, the only quoting that keeps a line break within one line (bash, zsh)."""
     inner = text.replace("\\", "\\\\").replace("'", "\\'")
-    return f"$'{_without_control(inner)}'"
+    return f"$'{_escape_control(inner)}'"

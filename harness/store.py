@@ -30,7 +30,7 @@ PAGE = "report.html"
 """The names of the files of a run."""
 
 INTERRUPTED = "interrupted"
-"""The name of an empty file that a run leaves if a signal ended it; one that was killed leaves none."""
+"""The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 
 CHECK_STATE = "check.state"
 """Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_state`."""
@@ -49,11 +49,11 @@ SUMMARY = "summary.json"
 
 LINKS = frozenset({"latest", "current"})
 """Names of links to runs; in a store that was copied they may be directories."""
-_BEFORE_A_RUN = frozenset({"job.json", "output.txt", CHECK_STATE})
+_CAMPAIGN_JOB_FILES = frozenset({"job.json", "output.txt", CHECK_STATE})
 """What a campaign writes to a run's directory before the run starts."""
 
 STAMP = r"\d{8}T\d{6}\.\d{3}Z"
-"""What `stamp` returns."""
+"""A regex for the timestamps that `stamp` returns."""
 
 _BLOCK_BYTES = 1 << 20
 
@@ -99,13 +99,13 @@ class RunDirectory(msgspec.Struct, frozen=True):
     def lines(self) -> dict[str, int]:
         """Return the number of lines of the history and of each node's trace, by file."""
         files = [path for path in (self.history, *sorted(self.path.glob("*/trace.jsonl"))) if path.is_file()]
-        return {str(path.relative_to(self.path)): count_in(path, b"\n") for path in files}
+        return {str(path.relative_to(self.path)): count_occurrences(path, b"\n") for path in files}
 
     def finish(self, say: Say = lambda notice: None) -> None:
         """Point the `latest` links here; `say` reports a link that cannot be changed."""
-        _link(self.store / "latest", self.path, say)
+        _update_link(self.store / "latest", self.path, say)
         if self.store in self.path.parent.parents:
-            _link(self.path.parent / "latest", self.path, say)
+            _update_link(self.path.parent / "latest", self.path, say)
 
 
 def save(path: Path, content: object) -> None:
@@ -128,7 +128,7 @@ def replace_file(path: Path, content: bytes) -> None:
         with temporary.open("xb") as file:
             file.write(content)
         temporary.replace(path)
-    except OSError:  # of a full disk, say
+    except OSError:  # for example, a full disk
         temporary.unlink(missing_ok=True)
         raise
 
@@ -147,10 +147,10 @@ def sync(*paths: Path) -> None:
                 os.close(descriptor)
 
 
-def count_in(path: Path, wanted: bytes) -> int:
+def count_occurrences(path: Path, needle: bytes) -> int:
     """Return how often the bytes occur in the lines of a file, which may be too large to read at once."""
     with path.open("rb") as file:
-        return sum(block.count(wanted) for block in iter(lambda: file.read(_BLOCK_BYTES) + file.readline(), b""))
+        return sum(block.count(needle) for block in iter(lambda: file.read(_BLOCK_BYTES) + file.readline(), b""))
 
 
 def stamp(now: datetime | None = None) -> str:
@@ -158,26 +158,28 @@ def stamp(now: datetime | None = None) -> str:
     return (now or datetime.now(UTC)).strftime("%Y%m%dT%H%M%S.%f")[:-3] + "Z"
 
 
-def create(store: Path, name: str, now: datetime | None = None, say: Say = lambda notice: None) -> RunDirectory:
+def create_run_directory(
+    store: Path, name: str, now: datetime | None = None, say: Say = lambda notice: None
+) -> RunDirectory:
     """Return a new, empty run directory. Raises `UsageError` if the store is not writable."""
     if (store / name).is_symlink():
         raise UsageError(f"{store / name}: a symbolic link; remove it, since nothing is written through one")
     try:
-        path = _make_unique(store.resolve() / name, stamp(now))
+        path = _make_unique_directory(store.resolve() / name, stamp(now))
     except OSError as error:
         raise UsageError(f"--store {store}: {error.strerror}; name a writable directory") from error
-    _link(store.resolve() / "current", path, say)
+    _update_link(store.resolve() / "current", path, say)
     return RunDirectory(store.resolve(), path)
 
 
-def take(store: Path, path: Path) -> RunDirectory:
+def claim_directory(store: Path, path: Path) -> RunDirectory:
     """Return the run directory that the user chose. Raises `UsageError` unless it is absent or empty, and writable."""
     directory = RunDirectory(store.resolve(), path.resolve())
     if directory.definition.exists():
-        raise UsageError(f"--directory {path}: it has a run already; name an empty or new directory")
+        raise UsageError(f"--directory {path}: it already contains a run; name an empty or new directory")
     try:
         directory.path.mkdir(parents=True, exist_ok=True)
-        names = sorted({entry.name for entry in os.scandir(directory.path)} - _BEFORE_A_RUN)
+        names = sorted({entry.name for entry in os.scandir(directory.path)} - _CAMPAIGN_JOB_FILES)
         writable = os.access(directory.path, os.W_OK | os.X_OK)
     except OSError as error:
         raise UsageError(f"--directory {path}: {error.strerror}; name a writable directory") from error
@@ -188,7 +190,7 @@ def take(store: Path, path: Path) -> RunDirectory:
     return directory
 
 
-def _make_unique(parent: Path, stamp: str) -> Path:
+def _make_unique_directory(parent: Path, stamp: str) -> Path:
     """Create and return a directory that did not exist: two runs may start in the same millisecond."""
     parent.mkdir(parents=True, exist_ok=True)
     for suffix in ("", *(f"-{number}" for number in range(2, 1000))):
@@ -200,17 +202,17 @@ def _make_unique(parent: Path, stamp: str) -> Path:
     raise FileExistsError(17, "a thousand runs began in one millisecond", str(parent))
 
 
-def _link(link: Path, target: Path, say: Say) -> None:
-    """Point a symbolic link at a run, by rename, so that readers always find the old run or the new one.
+def _update_link(link: Path, target: Path, say: Say) -> None:
+    """Point a symbolic link at a run by renaming, so that readers always find either the old run or the new one.
 
-    A link is a convenience, so no run fails because of one. If something else is in its place, as in a store that was
-    copied, it may be the only copy of a run: it is renamed, not deleted.
+    Links are a convenience, so errors are only reported. If a file or directory has the link's name, as in a copied
+    store, it may be the only copy of a run, so it is renamed and not deleted.
     """
     temporary = link.with_name(f".{link.name}.{os.urandom(4).hex()}")
     try:
         link.parent.mkdir(parents=True, exist_ok=True)
         if os.path.lexists(link) and not link.is_symlink():
-            say(f"{link} was not a link; renamed to {_set_aside(link)}")
+            say(f"{link} was not a link; renamed to {_rename_to_unused(link)}")
         temporary.symlink_to(os.path.relpath(target, link.parent))
         temporary.replace(link)
     except OSError as error:
@@ -219,7 +221,7 @@ def _link(link: Path, target: Path, say: Say) -> None:
             temporary.unlink(missing_ok=True)
 
 
-def _set_aside(path: Path) -> Path:
-    """Rename it to an unused name, and return that."""
+def _rename_to_unused(path: Path) -> Path:
+    """Rename a file or directory by appending an unused number, and return the new path."""
     names = (path.with_name(f"{path.name}.{number}") for number in count(1))
     return path.rename(next(name for name in names if not os.path.lexists(name)))

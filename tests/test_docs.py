@@ -24,7 +24,7 @@ from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign import directory as campaign
 from splitbrain.harness.catalogue import index as catalogue
-from splitbrain.harness.cli import COMMANDS, application
+from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.report.page.document import CHARTS
@@ -80,7 +80,7 @@ def named(command: str) -> list[Line]:
 
 
 def options_of(name: str) -> set[str]:
-    command = application([name]).commands[name]
+    command = build_application([name]).commands[name]
     return {"--help", *(option for parameter in command.params for option in parameter.opts)}
 
 

@@ -41,7 +41,7 @@ from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import check_state
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.untrusted_files import BadRecord, Integer, Moment
+from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -74,7 +74,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     failed: list[tuple[Cell, Seed]] = []
     shard: Shard = (1, 1)
     parts: list[Shard] = []
-    began: Moment
+    began: Timestamp
     version: str = VERSION
 
     def load_plan(self) -> Plan:
@@ -95,7 +95,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         return [
             f"{flag} {shell(','.join(names))}"
             for flag, registry, names in candidates
-            if any(map(registry.is_own_code, names))
+            if any(map(registry.is_user_code, names))
         ]
 
     def jobs(self) -> list[Job]:

@@ -26,7 +26,7 @@ from splitbrain.harness.catalogue.parse_time import format_time
 from splitbrain.harness.catalogue.run_files import load_assignment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
-from splitbrain.harness.untrusted_files import BadRecord, Moment
+from splitbrain.harness.untrusted_files import BadRecord, Timestamp
 
 _CAMPAIGN_NAME_PATTERN = rf"(?P<plan>.+)-(?P<time>{STAMP})"
 """The name of a campaign's directory: the name of its plan and a timestamp."""
@@ -50,7 +50,7 @@ class _CampaignHeader(msgspec.Struct):
 
     campaign: str
     plan: _PlanName
-    began: Moment
+    began: Timestamp
 
 
 class CampaignEntry(msgspec.Struct, frozen=True, kw_only=True):

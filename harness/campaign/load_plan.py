@@ -62,7 +62,7 @@ def parse_seeds(text: str) -> dict[str, Any]:
 
 def _read_toml(path: Path) -> Table:
     try:
-        return tomllib.loads(untrusted_files.read(path, most=MAX_PLAN_BYTES, follow=True).decode())
+        return tomllib.loads(untrusted_files.read(path, max_bytes=MAX_PLAN_BYTES, follow=True).decode())
     except BadRecord as error:
         raise UsageError(f"{error}; give the path of a plan in TOML") from error
     except (ValueError, RecursionError) as error:  # ValueError includes malformed TOML and UTF-8

@@ -30,7 +30,15 @@ from splitbrain.harness.campaign.thresholds import parse_threshold
 from splitbrain.harness.environments.existing_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.escape import short
-from splitbrain.harness.options import MIXED_RATES, MOST_SECONDS, OPTIONS, Option, Options, either, number_or_word
+from splitbrain.harness.options import (
+    MAX_SECONDS,
+    MIXED_RATES,
+    OPTIONS,
+    Option,
+    Options,
+    join_alternatives,
+    parse_number_or_word,
+)
 from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
 
 NONE = "none"
@@ -61,12 +69,12 @@ class _OptionValidator:
             return {"enum": list(self._option.choices)}
         if self._option.kind is str:
             return {}
-        minimum = {"exclusiveMinimum": 0} if self._option.least is None else {"minimum": self._option.least}
+        minimum = {"exclusiveMinimum": 0} if self._option.minimum is None else {"minimum": self._option.minimum}
         word = {} if self._option.word is None else {"pattern": f"^{self._option.word}$"}
-        return {**minimum, "maximum": self._option.most, **word}
+        return {**minimum, "maximum": self._option.maximum, **word}
 
     def _validate(self, value: object) -> object:
-        if (problem := self._option.problem(value)) is not None:
+        if (problem := self._option.find_problem(value)) is not None:
             raise ValueError(problem)
         return value
 
@@ -104,7 +112,7 @@ def _reject_duplicates(values: list[object]) -> list[object]:
 
 
 Positive = Annotated[float, Field(gt=0, lt=math.inf)]
-Duration = Annotated[float, Field(gt=0, le=MOST_SECONDS)]
+Duration = Annotated[float, Field(gt=0, le=MAX_SECONDS)]
 PositiveCount = Annotated[int, Field(gt=0, le=MAX_SEED)]
 NonNegativeInt = Annotated[int, Field(ge=0, le=MAX_SEED)]
 Fraction = Annotated[float, Field(ge=0, le=1)]
@@ -138,7 +146,7 @@ class _StrictModel(BaseModel):
 def _build_value_type(option: Option) -> object:
     """Return the type of one value of an option."""
     if option.word is not None:
-        return Annotated[float | str, BeforeValidator(number_or_word), _OptionValidator(option)]
+        return Annotated[float | str, BeforeValidator(parse_number_or_word), _OptionValidator(option)]
     return Annotated[Text if option.kind is str else option.kind, _OptionValidator(option)]
 
 
@@ -243,7 +251,7 @@ class StoreBudget(_StrictModel):
 class Shrink(_StrictModel):
     """CPU seconds for shrinking new failures, all together; 0 switches it off."""
 
-    budget_s: Annotated[float, Field(ge=0, le=MOST_SECONDS)] = 60.0
+    budget_s: Annotated[float, Field(ge=0, le=MAX_SECONDS)] = 60.0
 
 
 class Coverage(_StrictModel):
@@ -292,7 +300,7 @@ class Plan(_StrictModel):
     @model_validator(mode="after")
     def _validate_hosts(self) -> Plan:
         if self.uses_existing_hosts != (self.hosts is not None):
-            unused = f"only {either(EXISTING_HOST_ENVIRONMENTS)} has machines; omit it"
+            unused = f"only {join_alternatives(EXISTING_HOST_ENVIRONMENTS)} has machines; omit it"
             problem = unused if self.hosts else f"missing; for example hosts = {EXAMPLE!r}"
             raise ValueError(f"hosts: {problem}, or choose other environments")
         return self

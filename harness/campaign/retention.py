@@ -18,7 +18,7 @@ from splitbrain.harness.campaign.plan import Keep
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
-from splitbrain.harness.untrusted_files import inside
+from splitbrain.harness.untrusted_files import require_inside
 
 _ROW_FILES = frozenset({"job.json", "row.json"})
 RESULT_FILES = _ROW_FILES | {DEFINITION, RESULTS, REPORT}
@@ -33,7 +33,7 @@ def list_surplus_files(run: Path, keeps: str) -> list[Path]:
 
 def reduce_run(store: Path, row: Row, keeps: str) -> Row:
     """Delete the surplus files of a run, and return its new row. Raises `BadRecord` if the run is outside the store."""
-    run, reduced = inside(store, store / row.run), msgspec.structs.replace(row, keeps=keeps)
+    run, reduced = require_inside(store, store / row.run), msgspec.structs.replace(row, keeps=keeps)
     is_saved = row.campaign is None or row.keeps == keeps  # a single run has no row.json
     if not is_saved:
         # Save the row first, so that it never claims a deleted file. On a full disk, retry after the deletion.

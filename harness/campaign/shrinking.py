@@ -23,7 +23,7 @@ from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import user_code_flags
-from splitbrain.harness.untrusted_files import inside
+from splitbrain.harness.untrusted_files import require_inside
 
 _MIN_BUDGET_S = 1.0
 """With a smaller budget, a failure is hardly ever reproduced."""
@@ -42,7 +42,7 @@ def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline,
         budget_s = remaining_s if failure is failures[-1] else min(remaining_s, max(remaining_s / 2, _MIN_BUDGET_S))
         say(f"shrinking {failure.title}")
         remaining_s -= _shrink_run(
-            inside(campaign.path, campaign.store / failure.example.run), failure, budget_s, plan, say
+            require_inside(campaign.path, campaign.store / failure.example.run), failure, budget_s, plan, say
         )
 
 

@@ -11,7 +11,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness import options
-from splitbrain.harness.options import OPTIONS, Settings, is_left_out, plain
+from splitbrain.harness.options import OPTIONS, Settings, format_value, is_omitted
 from splitbrain.harness.untrusted_files import Integer
 
 
@@ -29,12 +29,12 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
 
     def to_arguments(self) -> list[str]:
         """Return the command-line arguments that make `splitbrain run` run this cell."""
-        return options.words(msgspec.structs.asdict(self))
+        return options.to_arguments(msgspec.structs.asdict(self))
 
     def __str__(self) -> str:
         """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""
         values = {name: getattr(self, name) for name in OPTIONS if name != "env"}
-        settings = [f"{name}={plain(value)}" for name, value in values.items() if not is_left_out(name, value)]
+        settings = [f"{name}={format_value(value)}" for name, value in values.items() if not is_omitted(name, value)]
         return " ".join([self.env, *settings])
 
 
@@ -59,7 +59,7 @@ def parse_run_command(command: str) -> tuple[Cell, int] | None:
         for flag in arguments:
             name = flags.get(flag, flag)
             values[name] = True if name in OPTIONS and OPTIONS[name].kind is bool else next(arguments)
-        values["rate"] = options.number_or_word(values.get("rate"))
+        values["rate"] = options.parse_number_or_word(values.get("rate"))
         seed = msgspec.convert(values.pop("--seed"), Integer, strict=False)
         return msgspec.convert(values, Cell, strict=False), seed
     except (ValueError, KeyError, StopIteration):  # msgspec raises a ValueError

@@ -24,7 +24,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.store import is_link_name
-from splitbrain.harness.untrusted_files import Absent, BadRecord, is_text, require_file
+from splitbrain.harness.untrusted_files import BadRecord, MissingRecord, is_text, require_file
 
 FILE = "catalogue.sqlite"
 SCHEMA = 2
@@ -419,7 +419,7 @@ def _require_safe_file(file: Path) -> None:
         with file.open("rb") as content:
             content.seek(max(0, content.seek(0, os.SEEK_END) - len(_SUPER_JOURNAL_MAGIC)))
             has_super_journal = file.name.endswith("-journal") and content.read() == _SUPER_JOURNAL_MAGIC
-    except Absent:
+    except MissingRecord:
         return
     except BadRecord as error:
         raise UsageError(f"{error}; {hint}") from None

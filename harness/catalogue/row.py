@@ -12,7 +12,7 @@ from splitbrain.checkers.stats import Statistics
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.signature import Signature
-from splitbrain.harness.untrusted_files import Command, Count, Integer, Moment, RunPath, Seconds, Word
+from splitbrain.harness.untrusted_files import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 
 
 class Outcome(StrEnum):
@@ -89,7 +89,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     signatures: tuple[Signature, ...] = ()
     legacy_signatures: tuple[Signature, ...] = ()
     is_fully_checked: bool = False
-    began: Moment
+    began: Timestamp
     seconds: Seconds
     version: str = ""
     system_version: str = ""

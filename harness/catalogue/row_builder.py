@@ -33,7 +33,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state
 from splitbrain.harness.run.check_state import CheckState
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
-from splitbrain.harness.untrusted_files import Absent, BadRecord
+from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
 
 RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
 _RESULTS_UNREADABLE = "its results cannot be read"
@@ -175,7 +175,7 @@ def read_record(run: Path) -> RunRecord:
         return RunRecord(run=run, problem=f"job.json: {error.reason}")
     try:
         row = load_row(run)
-    except Absent:
+    except MissingRecord:
         return RunRecord(run=run, assignment=assignment)
     except BadRecord as error:
         return RunRecord(run=run, assignment=assignment, problem=f"row.json: {error.reason}")
@@ -290,7 +290,7 @@ def _read_standalone_row(store: Path, run: Path) -> Row | None:
         row = _build_unfinished_row(store, run, assignment)
         try:
             load_results(run)
-        except Absent:
+        except MissingRecord:
             pass  # the run has not ended
         except BadRecord as error:
             row = _mark_unknown(row, f"{RESULTS}: {error.reason}")
@@ -321,7 +321,7 @@ def _try_load_results(run: Path) -> tuple[SavedResults | None, str | None]:
     """Return (results, None), (None, error) if the file is unusable, or (None, None) if there is no file."""
     try:
         results = load_results(run)
-    except Absent:
+    except MissingRecord:
         return None, None
     except BadRecord as error:
         return None, error.reason

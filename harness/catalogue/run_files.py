@@ -16,7 +16,7 @@ from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.legacy_names import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.test import MAX_SEED
-from splitbrain.harness.untrusted_files import WORD, Count, Moment
+from splitbrain.harness.untrusted_files import WORD, Count, Timestamp
 from splitbrain.harness.version import VERSION
 
 NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]
@@ -31,7 +31,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     cell: Cell
     seed: Seed
     attempt: Count
-    began: Moment
+    began: Timestamp
     version: str = VERSION
 
 

@@ -29,7 +29,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault_results import FaultRow
 from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
 from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
-from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_in
+from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer
 
 T = TypeVar("T")
@@ -294,7 +294,7 @@ def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) ->
         untrusted_files.require_file(path)
     except BadRecord as error:
         return f"{name}: {error.reason}"
-    actual = count_in(path, marker)
+    actual = count_occurrences(path, marker)
     return None if actual == count else f"{name} has {actual} of {count} {unit}"
 
 
@@ -323,7 +323,7 @@ def _cut_links(fault: RecordedFault) -> Collection[Pair]:
     if kind is None or fault.begun.resolved is None:
         return ()
     try:
-        return kind.recorded(fault.begun.resolved).cut_links
+        return kind.decode_injection(fault.begun.resolved).cut_links
     except msgspec.ValidationError:
         return ()
 

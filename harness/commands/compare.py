@@ -21,12 +21,12 @@ if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads t
 def compare_command(
     before: Annotated[str, Argument(help="A campaign or a plan, by name or path.")],
     after: Annotated[str, Argument(help="The campaign to compare with it.")],
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the comparison, as a JSON object.")] = False,
 ) -> None:
-    """List new and resolved failures and what became slower, in Markdown.
+    """List new failures, resolved failures and performance regressions, in Markdown.
 
-    Exits with 1 if there is a new failure, 2 if either campaign lacks runs or has not ended.
+    Exits with 1 if there is a new failure, 2 if either campaign is missing runs or has not finished.
     """
     from splitbrain.harness.campaign.audit import audit_campaign
     from splitbrain.harness.campaign.compare import compare_campaigns
@@ -37,7 +37,11 @@ def compare_command(
     terminal = Terminal(json)
     old, new = audit_campaign(first), audit_campaign(second)
     comparison = compare_campaigns(old.rows, new.rows)
-    missing = [f"{campaign.name}: {line}" for campaign, found in ((first, old), (second, new)) for line in _gaps(found)]
+    missing = [
+        f"{campaign.name}: {line}"
+        for campaign, audit in ((first, old), (second, new))
+        for line in _describe_gaps(audit)
+    ]
     for line in missing:
         terminal.say(f"missing: {short(line)}")
     if json:
@@ -50,10 +54,10 @@ def compare_command(
     raise Exit(exit_codes.UNKNOWN if missing else exit_codes.VALID)
 
 
-def _gaps(found: Audit) -> Iterator[str]:
-    """Yield why the rows do not show all that the campaign was meant to show."""
-    yield from found.planned.missing
-    if not found.planned.finished:
+def _describe_gaps(audit: Audit) -> Iterator[str]:
+    """Yield each reason why the campaign's results are incomplete."""
+    yield from audit.planned.missing
+    if not audit.planned.finished:
         yield "it has not ended"
-    if not any(row.verdict.conclusive for row in found.rows):
+    if not any(row.verdict.conclusive for row in audit.rows):
         yield "no run was conclusive"

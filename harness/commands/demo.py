@@ -1,4 +1,4 @@
-"""`splitbrain demo`: a correct Raft passes, the same Raft with a known bug is caught."""
+"""`splitbrain demo`: show that a correct Raft passes and that a mutant of it is caught."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.choose_environment import choose
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.test import define
 
 MUTANT = "Q1"
@@ -23,12 +23,12 @@ MUTANT = "Q1"
 def demo_command(
     env: Annotated[str, Flag(help="Where nodes run: auto, docker, local or sim.")] = "auto",
     time_limit: Annotated[float, Flag(help="Seconds of operations and faults in each test.")] = 45.0,
-    seed: Annotated[int, Flag(help="The seed of all randomness.")] = 7,
-    store: Annotated[Path, Flag(help="Where runs are stored.")] = Path("store"),
+    seed: Annotated[int, Flag(help="The random seed.")] = 7,
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
 ) -> None:
-    """Test a correct Raft, then one with a known bug, under partitions, skewed clocks, kills and pauses.
+    """Test a correct Raft, then one with a deliberate bug, under partitions, clock skew, kills and pauses.
 
-    Exits with 0 only if the first is valid and the second invalid.
+    Exits with 0 only if the first is valid and the second is invalid.
     """
     terminal = Terminal()
     environment, reason = choose(env)
@@ -40,11 +40,11 @@ def demo_command(
     verdicts = []
     for mutant, title in (
         (None, "a correct Raft"),
-        (MUTANT, "the same with a bug: the leader answers reads without asking a quorum"),
+        (MUTANT, "a Raft with a bug: the leader serves reads without contacting a quorum"),
     ):
         terminal.lines([f"== {title}"])
         test = define(Options(env=environment, time_limit=time_limit, mutant=mutant), seed)
-        directory = create(store, test.name, say=terminal.say)
+        directory = create_run_directory(store, test.name, say=terminal.say)
         results = execute(test, directory, terminal)
         print_results(test, results, directory, terminal)
         verdicts.append(results.verdict)

@@ -1,4 +1,4 @@
-"""`splitbrain export`: write a run as a regression test that needs nothing else (`harness.report.regression_test`)."""
+"""`splitbrain export`: write a run as a self-contained regression test (`harness.report.regression_test`)."""
 
 from __future__ import annotations
 
@@ -32,12 +32,13 @@ def export_command(
     path: Annotated[Path, Argument(metavar="RUN", help="The directory of a run, or its artefact.json.")],
     pytest: Annotated[Path, Flag(metavar="FILE", help="The test file to write; it must not exist.")],
     workload: Annotated[
-        str | None, Flag(help="The workload, if that is code of your own: the record alone does not run it.")
+        str | None, Flag(help="The custom workload, if any. For safety, code named in the artefact is not run.")
     ] = None,
 ) -> None:
-    """Write a regression test for pytest.
+    """Export a run as a pytest regression test.
 
-    For a simulated run, the test repeats it from its seed. For a run on real nodes, it checks the failing window.
+    The test of a simulated run repeats the run from its seed. The test of a run on real nodes checks the recorded
+    counterexample.
     """
     artefact = read_artefact(path)
     definition = with_code(validate_test(artefact.definition), artefact.definition.system, workload)
@@ -45,12 +46,12 @@ def export_command(
     if artefact.definition.environment == SimEnvironment.name:
         text = render_simulated_test(artefact)
     else:
-        text = _of_history(artefact, path if path.is_dir() else path.parent)
+        text = _render_history_test(artefact, path if path.is_dir() else path.parent)
     Terminal().lines([write_test(pytest, text)])
 
 
-def require_new(pytest: Path) -> None:
-    """Raise `UsageError` if it is clear beforehand that the test cannot be written."""
+def require_new_file(pytest: Path) -> None:
+    """Raise `UsageError` if the test file already exists or its directory does not."""
     if os.path.lexists(pytest) or not pytest.parent.is_dir():
         raise UsageError(f"--pytest {pytest}: name a new file in an existing directory")
 
@@ -66,11 +67,11 @@ def write_test(pytest: Path, text: str) -> str:
 
 
 def _as_argument(path: Path) -> str:
-    """Return the path as a word that no program takes for an option."""
+    """Return the path in a form that cannot be mistaken for a command-line option."""
     return f"./{path}" if str(path).startswith("-") else str(path)
 
 
-def _of_history(artefact: Artefact, run: Path) -> str:
+def _render_history_test(artefact: Artefact, run: Path) -> str:
     """Return a test of the violation in the recorded history. Raises `UsageError` if there is none."""
     test, history = artefact.definition, run / HISTORY
     if not history.exists():

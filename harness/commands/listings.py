@@ -1,4 +1,4 @@
-"""`splitbrain systems`, `workloads` and `mutants`: what can be tested, and how."""
+"""The listing commands: `splitbrain systems`, `splitbrain workloads` and `splitbrain mutants`."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from splitbrain.harness.workloads import WORKLOADS, is_served
 T = TypeVar("T")
 
 
-class _System(msgspec.Struct):
+class _SystemRow(msgspec.Struct):
     system: str
     about: str
     workloads: list[str]
     settings: list[str]
 
 
-class _Workload(msgspec.Struct):
+class _WorkloadRow(msgspec.Struct):
     workload: str
     does: str
     calls: list[str]
     systems: list[str]
 
 
-class _Mutant(msgspec.Struct):
+class _MutantRow(msgspec.Struct):
     mutant: str
     bug: str
     breaks: str
@@ -40,65 +40,65 @@ class _Mutant(msgspec.Struct):
 def systems_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the systems, as one JSON object.")] = False,
 ) -> None:
-    """List the systems that can be tested: what they are, the workloads they serve, and their settings."""
+    """List the systems that can be tested, with their workloads and tuning settings."""
     rows = [
-        _System(
+        _SystemRow(
             name,
-            found.about,
-            list(found.workloads),
-            [f"{setting}={'|'.join(values)}" for setting, values in found.settings.items()],
+            system_class.about,
+            list(system_class.workloads),
+            [f"{setting}={'|'.join(values)}" for setting, values in system_class.settings.items()],
         )
-        for name, found in _all(SYSTEMS).items()
+        for name, system_class in _load_classes(SYSTEMS).items()
     ]
     if as_json:
         Terminal(as_json).document({"systems": rows})
         return
     Terminal().table(
-        ("system", "what it is", "workloads"), [(row.system, row.about, ", ".join(row.workloads)) for row in rows]
+        ("system", "description", "workloads"), [(row.system, row.about, ", ".join(row.workloads)) for row in rows]
     )
     Terminal().lines([""])
     Terminal().table(("system", "--tuning, default first"), [(row.system, ", ".join(row.settings)) for row in rows])
-    Terminal().lines(["", "splitbrain run --system NAME, or a class of your own: --system kv.py"])
+    Terminal().lines(["", "splitbrain run --system NAME, or with a custom adapter: --system kv.py"])
 
 
 def workloads_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the workloads, as one JSON object.")] = False,
 ) -> None:
-    """List the workloads: what clients do, what is checked, and which systems serve it."""
-    systems = _all(SYSTEMS)
+    """List the workloads, with their operations, their checks, and the systems that support them."""
+    systems = _load_classes(SYSTEMS)
     rows = [
-        _Workload(
+        _WorkloadRow(
             name,
-            found.about,
-            list(found.calls),
-            [system for system, one in systems.items() if is_served(found, one.workloads)],
+            workload_class.about,
+            list(workload_class.calls),
+            [system for system, system_class in systems.items() if is_served(workload_class, system_class.workloads)],
         )
-        for name, found in _all(WORKLOADS).items()
+        for name, workload_class in _load_classes(WORKLOADS).items()
     ]
     if as_json:
         Terminal(as_json).document({"workloads": rows})
         return
     cells = [(row.workload, row.does, ", ".join(row.calls), ", ".join(row.systems)) for row in rows]
-    Terminal().table(("workload", "what clients do; what is checked", "a client needs", "served by"), cells)
+    Terminal().table(("workload", "operations; checked property", "client methods", "systems"), cells)
 
 
 def mutants_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the mutants, as one JSON object.")] = False,
 ) -> None:
-    """List the known bugs that --mutant builds into every node of the built-in Raft, and what each breaks."""
-    rows = [_Mutant(mutant.id, mutant.description, mutant.breaks) for mutant in MUTANTS.values()]
+    """List the deliberate bugs that --mutant can enable in the built-in Raft, and the property that each violates."""
+    rows = [_MutantRow(mutant.id, mutant.description, mutant.breaks) for mutant in MUTANTS.values()]
     if as_json:
         Terminal(as_json).document({"mutants": rows})
         return
-    Terminal().table(("mutant", "what is wrong", "what it breaks"), [(row.mutant, row.bug, row.breaks) for row in rows])
+    Terminal().table(("mutant", "bug", "violates"), [(row.mutant, row.bug, row.breaks) for row in rows])
 
 
-def _all(registry: OpenRegistry[T]) -> dict[str, type[T]]:
+def _load_classes(registry: OpenRegistry[T]) -> dict[str, type[T]]:
     """Return every class by name. One that cannot be imported is reported and left out."""
-    found = {}
+    classes = {}
     for name in dict.fromkeys([*registry, *registry.installed]):
         try:
-            found[name] = registry.find(name)
+            classes[name] = registry.find(name)
         except UsageError as error:
             Terminal().say(str(error))
-    return found
+    return classes

@@ -17,18 +17,18 @@ def merge_command(
     store: Annotated[Path, Flag(help="The directory for the merged campaign.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the summary, as a JSON object.")] = False,
 ) -> None:
-    """Merge the shards of a campaign into one. Exits with its verdict: invalid over unknown over valid."""
+    """Merge the shards of a campaign. Exits with 0 if the result is valid, 1 if invalid, 2 if unknown."""
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.merge import find_missing_shards, merge_shards
     from splitbrain.harness.report.campaign_summary import write_campaign_reports
     from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
 
-    found = [find_campaign(store, str(path)) for path in shards]
+    directories = [find_campaign(store, str(path)) for path in shards]
     terminal = Terminal(json)
-    if absent := find_missing_shards(found):
-        terminal.say(f"shards missing: {', '.join(map(str, absent))}")
-    merged, summary = merge_shards(found, store, time.time())
-    terminal.best_effort("the morning report", lambda: write_campaign_reports(merged))
+    if missing := find_missing_shards(directories):
+        terminal.say(f"shards missing: {', '.join(map(str, missing))}")
+    merged, summary = merge_shards(directories, store, time.time())
+    terminal.best_effort("the campaign report", lambda: write_campaign_reports(merged))
     if json:
         terminal.document(summary)
     else:

@@ -1,4 +1,4 @@
-"""`splitbrain nemesis`: the faults, what each needs, and what proves that it took place."""
+"""`splitbrain nemesis`: list the faults, their requirements, and the evidence that proves each."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from splitbrain.harness.commands.console.terminal import Cell, Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.targets import MEANING
+from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
 
 _PIPED_WIDTH = 160
 _EXAMPLE = "partition:majorities-ring,clock:offset=2s,kill:leader:interval=9"
@@ -20,19 +20,23 @@ _EXAMPLE = "partition:majorities-ring,clock:offset=2s,kill:leader:interval=9"
 def nemesis_command(
     as_json: Annotated[bool, Flag("--json", help="Print only the faults, as one JSON object.")] = False,
 ) -> None:
-    """List the faults: what they do, their options, where they work, and what proves them."""
+    """List the faults, with their options, environments, requirements, and the evidence that they took effect."""
     if as_json:
-        Terminal(as_json).document({"faults": [_row(fault) for fault in FAULTS.values()], "targets": MEANING})
+        Terminal(as_json).document(
+            {"faults": [_describe_fault(fault) for fault in FAULTS.values()], "targets": TARGET_DESCRIPTIONS}
+        )
         return
     terminal = Terminal()
-    titles = ("fault", "what it does", "options", "where", "needs", "evidence")
-    terminal.table(titles, [_cells(_row(fault)) for fault in FAULTS.values()], piped_width=_PIPED_WIDTH)
+    titles = ("fault", "description", "options", "environments", "requires", "evidence")
+    terminal.table(
+        titles, [_table_cells(_describe_fault(fault)) for fault in FAULTS.values()], piped_width=_PIPED_WIDTH
+    )
     terminal.lines(["", "targets"], style="bold")
-    terminal.lines(f"  {target:<15}{meaning}" for target, meaning in MEANING.items())
+    terminal.lines(f"  {target:<15}{meaning}" for target, meaning in TARGET_DESCRIPTIONS.items())
     terminal.lines(["", f"splitbrain run --nemesis {_EXAMPLE}"])
 
 
-class _Row(msgspec.Struct):
+class _FaultListing(msgspec.Struct):
     fault: str
     does: str
     choices: list[str]
@@ -43,18 +47,20 @@ class _Row(msgspec.Struct):
     may_break: str
 
 
-def _cells(row: _Row) -> tuple[Cell, ...]:
-    words = (*row.choices, *([" ".join(row.parameters)] if row.parameters else []))
-    return (row.fault, row.does, words, ", ".join(row.environments), row.needs, row.proof)
+def _table_cells(row: _FaultListing) -> tuple[Cell, ...]:
+    options = (*row.choices, *([" ".join(row.parameters)] if row.parameters else []))
+    return (row.fault, row.does, options, ", ".join(row.environments), row.needs, row.proof)
 
 
-def _row(fault: type[Fault]) -> _Row:
-    return _Row(
+def _describe_fault(fault: type[Fault]) -> _FaultListing:
+    return _FaultListing(
         fault=fault.name,
         does=fault.about,
-        choices=[f"{question}: {' '.join(words)}" for question, words in fault.choices.items()],
+        choices=[f"{choice}: {' '.join(options)}" for choice, options in fault.choices.items()],
         parameters=[f"{name}={parameter.example}" for name, parameter in fault.parameters.items()],
-        environments=[name for name, kind in ENVIRONMENTS.items() if fault.capability in kind.capabilities],
+        environments=[
+            name for name, environment in ENVIRONMENTS.items() if fault.capability in environment.capabilities
+        ],
         needs=fault.requires,
         proof=fault.proof,
         may_break=fault.may_break,

@@ -12,25 +12,25 @@ from splitbrain.harness.errors import UsageError
 
 
 def prune_command(
-    plan: Annotated[Path | None, Argument(help="A plan, whose [store] is the budget.")] = None,
-    days: Annotated[float | None, Flag(help="Remove what began more than this many days ago.")] = None,
-    disk_mb: Annotated[float | None, Flag(help="Megabytes that the whole store may take.")] = None,
+    plan: Annotated[Path | None, Argument(help="A plan whose [store] table sets the budget.")] = None,
+    days: Annotated[float | None, Flag(help="Remove runs and campaigns older than this many days.")] = None,
+    disk_mb: Annotated[float | None, Flag(help="The maximum size of the store, in megabytes.")] = None,
     dry_run: Annotated[bool, Flag("--dry-run", help="Only show what would be removed.")] = False,
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Remove what exceeds a budget: first the files of valid runs, then old failures, never the newest campaign.
+    """Prune the store to a budget: first the files of valid runs, then old failures, but never the newest campaign.
 
-    A campaign whose plan has [store] does this by itself, before and after its runs.
+    A campaign whose plan has a [store] table does this automatically, before and after its runs.
     """
     from splitbrain.harness.campaign.load_plan import load_plan
     from splitbrain.harness.campaign.prune import prune_store
 
-    given = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
-    for name, value in given.items():
+    overrides = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
+    for name, value in overrides.items():
         if not 0 < value < float("inf"):
             raise UsageError(f"--{name.replace('_', '-')} {value:g}: must be a number greater than 0")
-    budget = load_plan(plan, {"seeds": {"count": 1}, "store": given}).store
+    budget = load_plan(plan, {"seeds": {"count": 1}, "store": overrides}).store
     if not budget.is_bounded:
         raise UsageError("no budget: give --days or --disk-mb, or a plan that has days or disk_mb in [store]")
     if not store.is_dir():

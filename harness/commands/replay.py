@@ -1,6 +1,6 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-Not responsible for what a replay is, or what follows from it (`harness.run.replay`).
+`harness.run.replay` builds the replayed test and interprets its results.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.arguments import Argument, Flag
-from splitbrain.harness.commands.console.parameters import expanded, one_value_each
+from splitbrain.harness.commands.console.parameters import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
@@ -35,7 +35,7 @@ from splitbrain.harness.run.replay import (
     is_exact_replay,
     tally_replays,
 )
-from splitbrain.harness.store import RunDirectory, create
+from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.test import (
     SENSITIVE_SETTINGS,
     Test,
@@ -47,7 +47,7 @@ from splitbrain.harness.test import (
 from splitbrain.harness.version import VERSION
 
 
-@expanded({name: one_value_each()[name] for name in SENSITIVE_SETTINGS})
+@with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
 def replay_command(
     settings: dict[str, Any],
     *,
@@ -55,29 +55,27 @@ def replay_command(
     times: Annotated[
         int, Flag(min=1, max=1_000_000, help="Number of replays; in the simulator, each with the next seed.")
     ] = 1,
-    env: Annotated[
-        str | None, Flag(help="Another environment than the recorded one: auto, docker, local or sim.")
-    ] = None,
+    env: Annotated[str | None, Flag(help="Override the recorded environment: auto, docker, local or sim.")] = None,
     aim_anew: Annotated[
-        bool, Flag("--aim-anew", help="Aim at the current leader, not at the node that led then.")
+        bool, Flag("--aim-anew", help="Choose fault targets again: the current leader, not the recorded node.")
     ] = False,
-    bisect: Annotated[bool, Flag("--bisect", help="Exit for git bisect run: 0 valid, 1 failing, 125 skip.")] = False,
+    bisect: Annotated[bool, Flag("--bisect", help="Exit codes for git bisect run: 0 good, 1 bad, 125 skip.")] = False,
     system: Annotated[
-        str | None, Flag(help="The class under test, if that is code of your own: the record alone does not run it.")
+        str | None, Flag(help="The custom adapter, if any. For safety, code named in the artefact is not run.")
     ] = None,
-    workload: Annotated[str | None, Flag(help="The workload, if that is code of your own.")] = None,
+    workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[
-        str | None, Flag(help="The machines, if they exist already: the record alone does not break them.")
+        str | None, Flag(help="Hosts to replay on, for ssh and attach. For safety, the artefact's hosts are not used.")
     ] = None,
-    store: Annotated[Path, Flag(help="Where runs are stored.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the result, as one JSON object.")] = False,
 ) -> None:
     """Re-run a recorded test and report whether the failure reproduces.
 
-    In the simulator the same run is repeated, and its digest must be equal. On real nodes, or in another environment,
-    the recorded faults are injected again at the same times into the same nodes, and failures are counted.
-    Exits with the verdict: 0 valid, 1 invalid, 2 unknown or not the same run. With --bisect, a version or a machine
-    that cannot run the test exits with 125; only a file that is not an artefact exits with 254.
+    In the simulator, the run is repeated exactly and its digest must match. On real nodes, or in another environment,
+    the recorded faults are injected at the same times into the same nodes, and failures are counted. Exits with 0 if
+    valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 if this version or
+    machine cannot run the test, and with 254 only if the file is not an artefact.
     """
     terminal = Terminal(json)
     try:
@@ -93,7 +91,7 @@ def replay_command(
     recorded = path if path.is_dir() else path.parent
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
     if bisect:
-        raise Exit(_bisected(replay, times))
+        raise Exit(_run_for_bisect(replay, times))
     replay.prepare()
     replay.run(times)
     replay.report()
@@ -102,7 +100,7 @@ def replay_command(
 
 @dataclass
 class Replay:
-    """Replays of one artefact, one after the other, and their results. `environment` may be `auto` at first."""
+    """Sequential replays of one artefact, and their results. `environment` may be `auto` until `prepare` is called."""
 
     artefact: Artefact
     recorded: Path
@@ -113,29 +111,29 @@ class Replay:
     runs: list[tuple[RunDirectory, Results]] = field(default_factory=list)
 
     def prepare(self) -> None:
-        """Prepare for runs in the environment. For `local`, another process makes them and decides the exit code."""
+        """Choose and prepare the environment. For `local`, a child process runs the replays and sets the exit code."""
         self.environment, _ = choose_environment.choose(self.environment)
         clean_up_dead_runs(self.terminal)
         enter_namespace(self.environment)
 
     def run(self, times: int) -> None:
-        """Run it that many times."""
-        self._say_versions()
+        """Replay the test `times` times."""
+        self._warn_if_version_differs()
         for number in range(times):
-            test = self._test(number)
-            directory = create(self.store, test.name, say=self.terminal.say)
+            test = self._build_test(number)
+            directory = create_run_directory(self.store, test.name, say=self.terminal.say)
             results = execute(test, directory, self.terminal)
             self.runs.append((directory, results))
             if times > 1:
                 failure = first_signature(results)
                 self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failure or results.reason}")
 
-    def _test(self, number: int) -> Test:
+    def _build_test(self, number: int) -> Test:
         return validate_test(
             build_replay_test(self.artefact, self.environment, number, self.aim_anew), runs_own_code=True
         )
 
-    def _say_versions(self) -> None:
+    def _warn_if_version_differs(self) -> None:
         if self.artefact.version != VERSION:
             made_by = f"made by splitbrain {self.artefact.version}"
             self.terminal.say(f"{made_by}, replayed by {VERSION}: the run may differ")
@@ -145,8 +143,8 @@ class Replay:
         return [results for _, results in self.runs]
 
     @property
-    def is_repeated(self) -> bool | None:
-        """Whether the first replay equals the recorded run; None if it need not, or if that is unknown."""
+    def matches_recording(self) -> bool | None:
+        """Whether the first replay equals the recorded run. None if that is not expected or cannot be verified."""
         if not is_exact_replay(self.artefact, self.environment) or self.artefact.digest is None:
             return None
         if self.outcomes[0].digest == self.artefact.digest:
@@ -157,57 +155,57 @@ class Replay:
         return have_same_history(self.recorded, self.runs[0][0].path)
 
     @property
-    def is_elsewhere(self) -> bool:
-        """Whether the run should have been the recorded one, is not, and shows nothing of the recorded failure either.
+    def has_diverged(self) -> bool:
+        """Whether an exact replay differs from the recorded run, so that it says nothing about that run.
 
-        Another version may order events differently. Then the run is another one, but a failure in it is a failure.
+        Another version may order events differently. If the same checker fails there, the replay still counts.
         """
-        if self.is_repeated is not False:
+        if self.matches_recording is not False:
             return False
-        recorded, found = self.artefact.failure, first_signature(self.outcomes[0])
-        came_back = recorded is not None and found is not None and recorded.checker == found.checker
-        return self.artefact.version == VERSION or not came_back
+        recorded, replayed = self.artefact.failure, first_signature(self.outcomes[0])
+        has_recurred = recorded is not None and replayed is not None and recorded.checker == replayed.checker
+        return self.artefact.version == VERSION or not has_recurred
 
     @property
     def verdict(self) -> Verdict:
-        """The verdict on all replays; unknown if the first is another run, which proves nothing of the recorded one."""
-        return Verdict.UNKNOWN if self.is_elsewhere else merge(results.verdict for results in self.outcomes)
+        """The merged verdict of all replays; unknown if the first one diverged from the recorded run."""
+        return Verdict.UNKNOWN if self.has_diverged else merge(results.verdict for results in self.outcomes)
 
     @property
     def difference(self) -> Difference | None:
         try:
-            return first_difference(self.recorded, self.runs[0][0].path) if self.is_repeated is False else None
+            return first_difference(self.recorded, self.runs[0][0].path) if self.matches_recording is False else None
         except OSError:  # the recorded run is unreadable
             return None
 
     def report(self) -> None:
         """Print the results of a single replay, or how many of several failed."""
         if self.terminal.json:
-            self.terminal.document(self._object())
+            self.terminal.document(self._to_json_object())
             return
         if len(self.runs) == 1:
             directory, results = self.runs[0]
-            print_results(self._test(0), results, directory, self.terminal)
+            print_results(self._build_test(0), results, directory, self.terminal)
         self.terminal.lines(self._digest_lines())
-        self.terminal.verdict(self.verdict, f"{self.verdict}: {self._sentence()}")
+        self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}")
 
     def _digest_lines(self) -> list[str]:
-        if self.is_repeated is None:
+        if self.matches_recording is None:
             return []
         recorded, replayed = self.artefact.digest, self.outcomes[0].digest
         if recorded == replayed:
             return [f"digest         {recorded}, as recorded"]
-        if self.is_repeated:
+        if self.matches_recording:
             return [
-                f"history        as recorded by splitbrain {self.artefact.version}, whose digests are made differently"
+                f"history        as recorded by splitbrain {self.artefact.version}, which computes digests differently"
             ]
         lines = [f"digest         {replayed}, but {recorded} was recorded by splitbrain {self.artefact.version}"]
         if (difference := self.difference) is not None:
             return [*lines, *str(difference).split("\n")]
-        return [*lines, "the first difference is unknown: the recorded run is not there"]
+        return [*lines, "the first difference is unknown: the recorded run is not available"]
 
-    def _sentence(self) -> str:
-        if self.is_elsewhere:
+    def _format_summary(self) -> str:
+        if self.has_diverged:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
             return f"not the recorded run ({versions}); this one is {self.outcomes[0].verdict}"
         if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
@@ -218,7 +216,7 @@ class Replay:
         same = find_recurrence(self.artefact.failure, self.outcomes[0])
         return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
 
-    def _object(self) -> dict[str, object]:
+    def _to_json_object(self) -> dict[str, object]:
         return {
             "verdict": self.verdict,
             "environment": self.environment,
@@ -226,7 +224,7 @@ class Replay:
             "digest": {
                 "recorded": self.artefact.digest,
                 "replayed": self.outcomes[0].digest,
-                "equal": None if self.is_repeated is None else self.outcomes[0].digest == self.artefact.digest,
+                "equal": None if self.matches_recording is None else self.outcomes[0].digest == self.artefact.digest,
             },
             "difference": self.difference,
             "tally": tally_replays(self.artefact.failure, self.outcomes),
@@ -243,13 +241,13 @@ class Replay:
         }
 
 
-def _bisected(replay: Replay, times: int) -> int:
+def _run_for_bisect(replay: Replay, times: int) -> int:
     """Return the exit code for `git bisect run`: 125 if this version or machine cannot run the test, or crashes."""
     try:
         replay.prepare()
         replay.run(times)
-    except Exit as other:  # from the process that made the runs; an interruption ends the bisection
-        return other.exit_code if other.exit_code in (GOOD, BAD, exit_codes.INTERRUPTED) else CANNOT_TELL
+    except Exit as child_exit:  # raised for the child process that ran the replays; an interrupt ends the bisection
+        return child_exit.exit_code if child_exit.exit_code in (GOOD, BAD, exit_codes.INTERRUPTED) else CANNOT_TELL
     except (Abort, Interrupted, InterruptedElsewhere):
         raise
     except (UsageError, EnvironmentFailure) as error:

@@ -21,13 +21,15 @@ STDOUT = Path("-")
 
 def report_command(
     subject: Annotated[
-        str, Argument(metavar="RUN|FILE|CAMPAIGN", help="A run directory, any history, or a campaign or plan by name.")
+        str, Argument(metavar="RUN|FILE|CAMPAIGN", help="A run directory, a history file, or a campaign or plan name.")
     ],
-    output: Annotated[Path | None, Flag(help="The file to write, - for stdout; by default report.html there.")] = None,
+    output: Annotated[
+        Path | None, Flag(help="The file to write, or - for stdout; by default report.html in the run or campaign.")
+    ] = None,
     png: Annotated[bool, Flag("--png", help="Write a PNG image instead (needs splitbrain[report]).")] = False,
     svg: Annotated[bool, Flag("--svg", help="Write an SVG image instead (needs splitbrain[report]).")] = False,
     open_page: Annotated[bool, Flag("--open", help="Open the page in a browser.")] = False,
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     model: flags.Model = "auto",
     isolation: flags.Isolation = None,
     form: flags.Format = "auto",
@@ -39,9 +41,9 @@ def report_command(
     fields: flags.Fields = None,
     truncated_tail: flags.TruncatedTail = "error",
 ) -> None:
-    """Write an HTML report of a run: the counterexample, all operations, latency, rate, nodes and faults.
+    """Write an HTML report of a run: the counterexample, all operations, latency, throughput, nodes and faults.
 
-    The report of a campaign has its failures, the verdicts by option, and what changed since the last one.
+    The report of a campaign shows its failures, the verdicts by option, and the changes since the previous campaign.
     """
     from splitbrain.harness.report.page.collect import CheckOptions, find_history_file
 
@@ -52,24 +54,26 @@ def report_command(
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
     conventions = flags.parse_conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
-    meant = CheckOptions(conventions, model, init, isolation)
+    check_options = CheckOptions(conventions, model, init, isolation)
     flags.require_level(isolation)
-    if meant.flags and path is None:
-        raise UsageError(f"{subject}: no such file, and {meant.flags[0]} is only for a history file")
-    if meant.flags and path is not None and find_history_file(path) is None:
-        raise UsageError(f"{meant.flags[0]}: only for a history file, which {subject} is not; omit it or name the file")
+    if check_options.flags and path is None:
+        raise UsageError(f"{subject}: no such file, and {check_options.flags[0]} is only for a history file")
+    if check_options.flags and path is not None and find_history_file(path) is None:
+        raise UsageError(
+            f"{check_options.flags[0]}: only for a history file, which {subject} is not; omit it or name the file"
+        )
     if path is None or (path / "campaign.json").exists():
         target = _write_campaign(store, subject, suffix, output)
     else:
-        target = _write_run(path, meant, suffix, output)
+        target = _write_run(path, check_options, suffix, output)
     if target != STDOUT:
         Terminal().lines([str(target)])
     if open_page:
         webbrowser.open(target.resolve().as_uri())
 
 
-def _write_run(path: Path, meant: CheckOptions, suffix: str, output: Path | None) -> Path:
-    """Write a page or an image of a run or a history, and return where."""
+def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Path | None) -> Path:
+    """Write the HTML report or image of a run or a history, and return its path."""
     from splitbrain.checkers import ModelError
     from splitbrain.harness.report.page.collect import build_report, find_history_file
 
@@ -77,20 +81,20 @@ def _write_run(path: Path, meant: CheckOptions, suffix: str, output: Path | None
     if target.exists() and target.samefile(find_history_file(path) or path):
         raise UsageError(f"{target} is the history itself; name another file with --output")
     try:
-        made = build_report(path, meant)
+        report = build_report(path, check_options)
     except ModelError as error:
         raise UsageError(str(error)) from error
     if suffix == ".html":
-        write_page(target, made.render_html())
+        write_page(target, report.render_html())
     else:
         from splitbrain.harness.report.image import save_image
 
-        save_image(made.data, f"{made.content.verdict}: {made.content.sentence}", target)
+        save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)
     return target
 
 
 def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) -> Path:
-    """Write the page of a campaign, and return where. Raises `UsageError` if there is no such campaign."""
+    """Write the HTML report of a campaign, and return its path. Raises `UsageError` if there is no such campaign."""
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.catalogue import index as catalogue
     from splitbrain.harness.report.campaign_history import load_campaign_history
@@ -102,9 +106,9 @@ def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) ->
         raise UsageError(f"{name}: no such run, file or campaign; `splitbrain runs` lists the runs") from None
     if suffix != ".html":
         raise UsageError(f"--{suffix[1:]}: only runs and histories have images; omit it for a campaign")
-    with catalogue.open_catalogue(campaign.store) as known:
-        known.refresh()
-        page = render_campaign_page(load_campaign_history(campaign, known))
+    with catalogue.open_catalogue(campaign.store) as index:
+        index.refresh()
+        page = render_campaign_page(load_campaign_history(campaign, index))
     target = output or campaign.page
     write_page(target, page)
     return target

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.arguments import Flag
-from splitbrain.harness.commands.console.parameters import expanded, one_value_each
+from splitbrain.harness.commands.console.parameters import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.run_common import (
     clean_up_dead_runs,
@@ -21,35 +21,37 @@ from splitbrain.harness.commands.run_common import (
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.store import create, take
+from splitbrain.harness.store import claim_directory, create_run_directory
 from splitbrain.harness.test import define
 
 
-@expanded(one_value_each())
+@with_parameters(option_parameters())
 def run_command(
     options: dict[str, Any],
     *,
-    seed: Annotated[int | None, Flag(help="The seed of all randomness; drawn if not given.")] = None,
-    store: Annotated[Path, Flag(help="Where runs are stored.")] = Path("store"),
-    directory: Annotated[
-        Path | None, Flag(help="Store this run in exactly this directory, not by name and time.")
-    ] = None,
+    seed: Annotated[int | None, Flag(help="The random seed; chosen at random by default.")] = None,
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    directory: Annotated[Path | None, Flag(help="Save the run in this directory instead of STORE/NAME/TIME.")] = None,
     json: Annotated[bool, Flag("--json", help="Print only the results, as one JSON object.")] = False,
 ) -> None:
-    """Run one test: start a cluster, inject faults while clients use it, and check what the clients saw.
+    """Run one test: start a cluster, inject faults while clients run a workload, and check the history.
 
-    Exits with 0 if every check passes (valid), 1 if one fails (invalid), 2 if the result is unknown.
+    Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
-    environment, why = choose_environment.choose(options["env"])
-    given = Options(**{**options, "env": environment})
-    test = define(given, random.SystemRandom().randrange(1 << 31) if seed is None else seed)
+    environment, reason = choose_environment.choose(options["env"])
+    test_options = Options(**{**options, "env": environment})
+    test = define(test_options, random.SystemRandom().randrange(1 << 31) if seed is None else seed)
     choose_environment.require_possible(test)
     terminal = Terminal(json)
     if options["env"] != environment:
-        terminal.say(f"environment {environment}: {why}")
+        terminal.say(f"environment {environment}: {reason}")
     clean_up_dead_runs(terminal)
     enter_namespace(environment)
-    run_directory = create(store, test.name, say=terminal.say) if directory is None else take(store, directory)
+    run_directory = (
+        create_run_directory(store, test.name, say=terminal.say)
+        if directory is None
+        else claim_directory(store, directory)
+    )
     try:
         results = execute(test, run_directory, terminal)
     except EnvironmentFailure as failure:

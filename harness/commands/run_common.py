@@ -35,7 +35,7 @@ def enter_namespace(environment: str) -> None:
     """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
     if environment == "local" and not namespace.is_inside():
         command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
-        # In the namespace this user is root, whose home may differ.
+        # Inside the namespace the user is root, whose home directory may differ.
         os.environ["SPLITBRAIN_STATE"] = str(state_directory())
         code = namespace.reexecute(command)
         if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
@@ -101,5 +101,5 @@ def write_page(directory: RunDirectory, terminal: Terminal) -> None:
         directory.page.write_text(
             build_report(directory.path).render_html(), encoding="utf-8", errors="backslashreplace"
         )
-    except Exception as error:  # noqa: BLE001 - a page that cannot be drawn must not change how the run ended
+    except Exception as error:  # noqa: BLE001 - a rendering error must not change the run's verdict
         terminal.say(f"{directory.page}: no page could be written: {error!r}")

@@ -17,17 +17,21 @@ if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads t
 
 
 def runs_command(
-    verdict: Annotated[str | None, Flag(help="Verdicts or causes of crashes, such as invalid,out of time.")] = None,
-    campaign: Annotated[str | None, Flag(help="The name of the campaign's directory.")] = None,
-    env: Annotated[str | None, Flag(help="The environment.")] = None,
-    cell: Annotated[list[str] | None, Flag(help="A part of the cell, such as nemesis=kill; repeatable.")] = None,
-    signature: Annotated[str | None, Flag(help="A part of the failure's signature.")] = None,
-    version: Annotated[str | None, Flag(help="The version of splitbrain.")] = None,
-    since: Annotated[str | None, Flag(help="Started since 2026-01-31, 2026-01-31T08:00, or 12h or 3d ago.")] = None,
-    until: Annotated[str | None, Flag(help="Started before that time.")] = None,
-    limit: Annotated[int, Flag(min=1, max=1_000_000_000, help="How many to list.")] = 50,
+    verdict: Annotated[
+        str | None, Flag(help="Filter by verdict or crash cause, such as 'invalid,out of time'.")
+    ] = None,
+    campaign: Annotated[str | None, Flag(help="Filter by the name of the campaign's directory.")] = None,
+    env: Annotated[str | None, Flag(help="Filter by environment.")] = None,
+    cell: Annotated[list[str] | None, Flag(help="Filter by option, such as nemesis=kill; repeatable.")] = None,
+    signature: Annotated[str | None, Flag(help="Filter by a substring of the failure's signature.")] = None,
+    version: Annotated[str | None, Flag(help="Filter by splitbrain version.")] = None,
+    since: Annotated[
+        str | None, Flag(help="Only runs started since this time: 2026-01-31, 2026-01-31T08:00, or an age such as 12h.")
+    ] = None,
+    until: Annotated[str | None, Flag(help="Only runs started before this time; same format as --since.")] = None,
+    limit: Annotated[int, Flag(min=1, max=1_000_000_000, help="The maximum number of runs to list.")] = 50,
     reindex: Annotated[bool, Flag("--reindex", help="Rebuild the catalogue from the directories.")] = False,
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """List runs, the newest first."""
@@ -36,32 +40,32 @@ def runs_command(
     from splitbrain.harness.environments import ENVIRONMENTS
 
     terminal = Terminal(json)
-    kinds = dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS])
-    wanted = Filter(
-        verdict=None if verdict is None else _choices("--verdict", verdict.split(","), kinds),
+    verdicts = dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS])
+    run_filter = Filter(
+        verdict=None if verdict is None else _validate_choices("--verdict", verdict.split(","), verdicts),
         campaign=campaign,
-        env=None if env is None else _choices("--env", [env], ENVIRONMENTS)[0],
+        env=None if env is None else _validate_choices("--env", [env], ENVIRONMENTS)[0],
         cell=cell or (),
         signature=signature,
         version=version,
         since=None if since is None else parse_time("--since", since, time.time()),
         until=None if until is None else parse_time("--until", until, time.time()),
     )
-    with open_catalogue(store, rebuild=reindex, say=terminal.say) as known:
-        known.refresh(lambda count: terminal.say(f"read {count} runs"))
-        rows, counts = known.rows(wanted, limit), known.counts(wanted)
+    with open_catalogue(store, rebuild=reindex, say=terminal.say) as catalogue:
+        catalogue.refresh(lambda count: terminal.say(f"read {count} runs"))
+        rows, counts = catalogue.rows(run_filter, limit), catalogue.counts(run_filter)
     if json:
         terminal.document({"counts": counts, "runs": rows})
     else:
-        _print(rows, counts, terminal)
+        _print_runs(rows, counts, terminal)
 
 
 def show_command(
     run: Annotated[str, Argument(help="A run or a campaign, by path or by name in the store.")],
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Show one run on one screen, or a campaign's morning report."""
+    """Show a summary of one run, or the report of a campaign."""
     from splitbrain.harness.catalogue.row_builder import read_run_row
     from splitbrain.harness.catalogue.saved_run import read_results
     from splitbrain.harness.report.run_listing import render_run_details
@@ -77,15 +81,15 @@ def show_command(
     _show_campaign(run, path, store, terminal)
 
 
-def _choices(option: str, given: Iterable[str], allowed: Collection[str]) -> list[str]:
+def _validate_choices(option: str, values: Iterable[str], allowed: Collection[str]) -> list[str]:
     """Return the words, stripped. Raises `UsageError` if one is not allowed."""
-    words = [word.strip() for word in given]
+    words = [word.strip() for word in values]
     if unknown := [word for word in words if word not in allowed]:
         raise UsageError(f"{option} {', '.join(unknown)}: unknown; choose from {', '.join(allowed)}")
     return words
 
 
-def _print(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
+def _print_runs(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
     from splitbrain.harness.report.run_listing import COLUMNS, format_counts, format_table_row
 
     terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
@@ -98,17 +102,17 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.escape import lines, short
 
-    named = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
-    if not named and not list_campaigns(store, text):
+    is_path = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
+    if not is_path and not list_campaigns(store, text):
         raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
-    found = find_campaign(store, text)
-    state = audit_campaign(found)
-    if not (state.planned.finished and found.report.exists()):
-        again = found.definition().resume_command(found.path)
-        raise UsageError(f"{found.path}: it has not ended yet; continue it with {again}")
+    campaign = find_campaign(store, text)
+    audit = audit_campaign(campaign)
+    if not (audit.planned.finished and campaign.report.exists()):
+        resume_command = campaign.definition().resume_command(campaign.path)
+        raise UsageError(f"{campaign.path}: it has not ended yet; continue it with {resume_command}")
     if terminal.json:
-        terminal.document(untrusted_files.load(found.summary, Summary))
+        terminal.document(untrusted_files.load(campaign.summary, Summary))
     else:
-        terminal.lines(lines(untrusted_files.read(found.report).decode(errors="replace")))
-    for line in state.planned.missing:
+        terminal.lines(lines(untrusted_files.read(campaign.report).decode(errors="replace")))
+    for line in audit.planned.missing:
         terminal.say(f"missing: {short(line)}")

@@ -1,4 +1,4 @@
-"""`splitbrain serve`: the store in a browser."""
+"""`splitbrain serve`: a local web server for browsing the store."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 
 _ADDRESS = "127.0.0.1"
-_PATIENCE_S = 2
-"""How long a request may take that was under way at the end."""
+_SHUTDOWN_TIMEOUT_S = 2
+"""How long requests in progress may take to finish at shutdown."""
 
 
 def serve_command(
-    store: Annotated[Path, Flag(help="The directory of all runs.")] = Path("store"),
-    port: Annotated[int, Flag(min=0, max=65535, help="The port on 127.0.0.1; 0 takes any that is free.")] = 8080,
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    port: Annotated[int, Flag(min=0, max=65535, help="The port on 127.0.0.1; 0 picks a free port.")] = 8080,
     open_page: Annotated[bool, Flag("--open", help="Open the list in a browser.")] = False,
 ) -> None:
-    """Show runs and campaigns in a browser, also while they are under way. Only this machine can connect.
+    """Serve a web interface to runs and campaigns, including those in progress. Listens on 127.0.0.1 only.
 
-    It reads the store and never writes to it. Ctrl-C ends it.
+    The server never writes to the store. Press Ctrl-C to stop it.
     """
     if not store.is_dir():
         raise UsageError(f"--store {store}: no such directory")
@@ -34,7 +34,7 @@ def serve_command(
     from splitbrain.harness.report.web.index import StoreIndex
 
     terminal = Terminal()
-    with _listening(port) as listener, StoreIndex(store, terminal.say) as index:
+    with _listen(port) as listener, StoreIndex(store, terminal.say) as index:
         address = f"http://{_ADDRESS}:{listener.getsockname()[1]}/"
         terminal.lines([f"{store} is at {address}"])
         sys.stdout.flush()
@@ -42,14 +42,14 @@ def serve_command(
             webbrowser.open(address)
         settings = uvicorn.Config(
             Server(index).application(), log_level="warning", access_log=False, server_header=False,
-            lifespan="off", timeout_graceful_shutdown=_PATIENCE_S,
+            lifespan="off", timeout_graceful_shutdown=_SHUTDOWN_TIMEOUT_S,
         )  # fmt: skip
         uvicorn.Server(settings).run(sockets=[listener])
 
 
-def _listening(port: int) -> socket.socket:
+def _listen(port: int) -> socket.socket:
     """Return a socket that listens. Raises `UsageError` if the port is taken."""
     try:
         return socket.create_server((_ADDRESS, port))
     except OSError as error:
-        raise UsageError(f"--port {port}: {error.strerror}; choose another, or 0 for any that is free") from None
+        raise UsageError(f"--port {port}: {error.strerror}; choose another, or 0 for any free port") from None

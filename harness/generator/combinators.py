@@ -1,15 +1,15 @@
-"""Generators: pure descriptions of which operations are done, by whom and when.
+"""Generators: pure descriptions of which operations to perform, on which thread and when.
 
-They never wait, send or read a clock, so a schedule can be tested without a cluster. The model is Jepsen's
-`jepsen.generator.pure`. A generator is an immutable value with two methods:
+Generators never block, send messages or read a clock, so a schedule can be tested without a cluster. They follow
+Jepsen's `jepsen.generator.pure`. A generator is an immutable value with two methods:
 
-    next(context)           Return what comes now, with the generator that takes this one's place: the event of an
-                            invocation that is due (`context.invocation`), else `Later(time)` or PENDING.
-                            Return None when exhausted; it is never asked again.
-    update(context, event)  Return the generator after that event, which is an invocation or a completion.
+    next(context)           Return (answer, next generator). The answer is an invocation that is due
+                            (`context.invocation`), `Later(time)` or PENDING.
+                            Return None when exhausted; `next` is then never called again.
+    update(context, event)  Return the generator's state after an event, which is an invocation or a completion.
 
-After `Later` it is asked again at that time, after PENDING only when an event has taken place. So a generator that
-waits for anything but the clock must answer PENDING.
+After `Later`, `next` is called again at that time; after PENDING, only when an event has occurred. A generator that
+waits for anything other than the clock must therefore return PENDING.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class _Stateless(Struct, frozen=True):
 
 
 class Exhausted(_Stateless, frozen=True):
-    """Nothing, for ever."""
+    """A generator without any operations."""
 
     def next(self, context: Context) -> Step | None:
         return None
@@ -115,7 +115,7 @@ class Sequential(Struct, frozen=True):
 
 
 class Synchronize(_Stateless, frozen=True):
-    """The generator, as soon as all threads are free (Jepsen `synchronize`)."""
+    """Waits until all threads are free, then runs the generator (Jepsen `synchronize`)."""
 
     generator: Generator
 
@@ -175,54 +175,54 @@ class AnyOf(Struct, frozen=True):
     generators: tuple[Generator, ...]
 
     def next(self, context: Context) -> Step | None:
-        found = _first_due(self.generators, context)
-        return None if found is None else (found[0], AnyOf(found[1]))
+        result = _poll_generators(self.generators, context)
+        return None if result is None else (result[0], AnyOf(result[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
         return AnyOf(tuple([generator.update(context, event) for generator in self.generators]))
 
 
-def _first_due(
+def _poll_generators(
     generators: Generators,
     context: Context,
     owners: Sequence[Threads] | None = None,
     renew: Callable[[], Generator] | None = None,
 ) -> tuple[Answer, Generators] | None:
-    """Return the first invocation that is due, else the earliest `Later`, else PENDING; and the new generators.
+    """Return the first invocation that is due, else the earliest `Later`, else PENDING, with the updated generators.
 
-    They are asked in turn from a random one on, so that none can starve the others. With `owners`, each may use only
+    Polling starts at a random generator, so that none can starve the others. With `owners`, each generator may use only
     its own threads. An exhausted generator is skipped or, with `renew`, replaced.
     """
-    now, size = list(generators), len(generators)
+    updated, size = list(generators), len(generators)
     waiting: Waiting | None = None
     start = int(context.random.random() * size)
-    for place in range(start - size, start):  # a negative place counts from the end
-        own = context if owners is None else context.only(owners[place])
-        step = now[place].next(own)
+    for index in range(start - size, start):  # a negative index counts from the end
+        own_context = context if owners is None else context.only(owners[index])
+        step = updated[index].next(own_context)
         if step is None and renew is not None:
-            step = renew().next(own)
+            step = renew().next(own_context)
             assert step is not None, "a new generator was exhausted"
         if step is None:
-            now[place] = EXHAUSTED
+            updated[index] = EXHAUSTED
             continue
-        answer, now[place] = step
+        answer, updated[index] = step
         if isinstance(answer, Event):
-            return answer, tuple(now)
-        waiting = answer if waiting is None else _sooner(waiting, answer)
-    return None if waiting is None else (waiting, tuple(now))
+            return answer, tuple(updated)
+        waiting = answer if waiting is None else _earlier_wait(waiting, answer)
+    return None if waiting is None else (waiting, tuple(updated))
 
 
-def _updated(generators: Generators, context: Context, event: Event, owners: Sequence[Threads]) -> Generators:
-    """Return the generators after the event, which only the owner of its thread learns about."""
+def _update_owner(generators: Generators, context: Context, event: Event, owners: Sequence[Threads]) -> Generators:
+    """Pass the event to the generator that owns its thread, and return the updated tuple of generators."""
     thread = thread_of(event, context.workers)
-    for place, threads in enumerate(owners):
+    for index, threads in enumerate(owners):
         if thread in threads:
-            updated = generators[place].update(context.only(threads), event)
-            return (*generators[:place], updated, *generators[place + 1 :])
+            updated = generators[index].update(context.only(threads), event)
+            return (*generators[:index], updated, *generators[index + 1 :])
     return generators
 
 
-def _sooner(first: Waiting, second: Waiting) -> Waiting:
+def _earlier_wait(first: Waiting, second: Waiting) -> Waiting:
     if first is PENDING or (second is not PENDING and second.time_ns < first.time_ns):
         return second
     return first
@@ -248,7 +248,7 @@ class Limit(Struct, frozen=True):
 
 
 class TimeLimit(Struct, frozen=True):
-    """The generator for that long, counted from the first call of `next` (Jepsen `time-limit`)."""
+    """Runs the generator for `seconds`, measured from the first call of `next` (Jepsen `time-limit`)."""
 
     seconds: float
     generator: Generator
@@ -269,7 +269,7 @@ class TimeLimit(Struct, frozen=True):
 
 
 class After(Struct, frozen=True):
-    """The generator, beginning that long after the first call of `next`, as after Jepsen's `sleep`."""
+    """Starts the generator `seconds` after the first call of `next`, as if after Jepsen's `sleep`."""
 
     seconds: float
     generator: Generator
@@ -286,10 +286,11 @@ class After(Struct, frozen=True):
 
 
 class Stagger(Struct, frozen=True):
-    """Operations that are `seconds` apart on average, over all threads (Jepsen `stagger`).
+    """Spaces operations `seconds` apart on average, across all threads (Jepsen `stagger`).
 
-    Each gap is drawn uniformly from `least * seconds` to as much above the average as that is below it. With `least` 0
-    this is Jepsen's `stagger`, with 1 its `delay`. A share `together` comes right after the one before, to compete.
+    Each gap is uniformly distributed between `least * seconds` and `(2 - least) * seconds`. With `least` 0 this is
+    Jepsen's `stagger`, and with 1 its `delay`. A fraction `together` of the operations follow their predecessor
+    immediately, to create contention.
     """
 
     seconds: float
@@ -317,17 +318,19 @@ class Stagger(Struct, frozen=True):
 
 
 _CATCH_UP_NS: Final = 20_000_000
-"""How far a `Stagger` may fall behind and still catch up: else late timers lower the rate, or outages end in bursts."""
+"""How far `Stagger` may fall behind and still catch up. Without catching up, late timers would lower the rate; without
+a limit, every outage would end in a burst.
+"""
 
 
-# -- who ---------------------------------------------------------------------------------------------------------------
+# -- threads -----------------------------------------------------------------------------------------------------------
 
 
 class OnThreads(Struct, frozen=True):
-    """The generator on some of the threads, with a random stream of its own.
+    """Restricts a generator to some of the threads, and gives it a separate random stream.
 
-    Events of other threads cannot change its answer. So while it waits it is not asked again because of them, and
-    draws nothing.
+    Events of other threads cannot change its answer, so they do not cause a waiting generator to be polled again or to
+    consume random numbers.
     """
 
     stream: str
@@ -350,8 +353,8 @@ class OnThreads(Struct, frozen=True):
     def update(self, context: Context, event: Event) -> Generator:
         if thread_of(event, context.workers) not in self.chosen:
             return self
-        narrow = context.only(self.chosen, context.streams[self.stream])
-        return OnThreads(self.stream, self.choose, self.generator.update(narrow, event), self.chosen)
+        own_context = context.only(self.chosen, context.streams[self.stream])
+        return OnThreads(self.stream, self.choose, self.generator.update(own_context, event), self.chosen)
 
 
 def clients(generator: Generator) -> Generator:
@@ -371,11 +374,11 @@ class Divided(Struct, frozen=True):
     generators: Generators
 
     def next(self, context: Context) -> Step | None:
-        found = _first_due(self.generators, context, self.owners)
-        return None if found is None else (found[0], Divided(self.owners, found[1]))
+        result = _poll_generators(self.generators, context, self.owners)
+        return None if result is None else (result[0], Divided(self.owners, result[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
-        return Divided(self.owners, _updated(self.generators, context, event, self.owners))
+        return Divided(self.owners, _update_owner(self.generators, context, event, self.owners))
 
 
 class Reserve(_Stateless, frozen=True):
@@ -402,9 +405,9 @@ class EachProcess(Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         owners = tuple([(thread,) for thread in context.threads])
-        found = _first_due(self.copies or (self.generator,) * len(owners), context, owners)
-        if found is not None:
-            return found[0], EachProcess(self.generator, found[1])
+        result = _poll_generators(self.copies or (self.generator,) * len(owners), context, owners)
+        if result is not None:
+            return result[0], EachProcess(self.generator, result[1])
         # A process that is still busy may yet be retired, and then a new one begins.
         return None if len(context.free) == len(context.threads) else (PENDING, self)
 
@@ -412,10 +415,10 @@ class EachProcess(Struct, frozen=True):
         if not self.copies:
             return self
         owners = [(thread,) for thread in context.threads]
-        copies = _updated(self.copies, context, event, owners)
+        copies = _update_owner(self.copies, context, event, owners)
         if event.type == "info" and event.process != NEMESIS:
-            place = context.threads.index(thread_of(event, context.workers))
-            copies = (*copies[:place], self.generator, *copies[place + 1 :])
+            index = context.threads.index(thread_of(event, context.workers))
+            copies = (*copies[:index], self.generator, *copies[index + 1 :])
         return EachProcess(self.generator, copies)
 
 
@@ -433,18 +436,18 @@ class PerKey(Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         if not self.groups:
-            return self._divided(context.threads).next(context)
+            return self._assign_groups(context.threads).next(context)
         keys = count(self.next_key)
-        found = _first_due(self.generators, context, self.groups, renew=lambda: self.make(next(keys)))
-        assert found is not None, "there is always another key"
-        return found[0], PerKey(self.group_size, self.make, self.groups, found[1], next(keys))
+        result = _poll_generators(self.generators, context, self.groups, renew=lambda: self.make(next(keys)))
+        assert result is not None, "there is always another key"
+        return result[0], PerKey(self.group_size, self.make, self.groups, result[1], next(keys))
 
-    def _divided(self, threads: Threads) -> PerKey:
+    def _assign_groups(self, threads: Threads) -> PerKey:
         starts = range(0, len(threads), self.group_size)
         groups = tuple(threads[start : start + self.group_size] for start in starts)
         generators = tuple(self.make(key) for key in range(len(groups)))
         return replace(self, groups=groups, generators=generators, next_key=len(groups))
 
     def update(self, context: Context, event: Event) -> Generator:
-        generators = _updated(self.generators, context, event, self.groups)
+        generators = _update_owner(self.generators, context, event, self.groups)
         return PerKey(self.group_size, self.make, self.groups, generators, self.next_key)

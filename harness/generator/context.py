@@ -1,4 +1,4 @@
-"""The context in which a generator is asked what comes next, and the answers that it may give."""
+"""The context that is passed to a generator, and the answers that a generator may return."""
 
 from __future__ import annotations
 
@@ -44,12 +44,12 @@ _NO_PROCESSES: Final[Mapping[Thread, int]] = {}
 
 
 class Context(Struct, frozen=True):
-    """What a generator may know. It is valid only during the call to which it is passed.
+    """The state of the test as a generator sees it. It is valid only during the call to which it is passed.
 
-    `workers` is the number of client workers. The generator may use `threads`, in a fixed order, except those that are
-    `busy`. It draws from `random`. `streams` are all random streams by name: what the nemesis draws must never change
-    what the clients draw. `processes` are those of threads whose first one was retired; `index` is that of the next
-    event.
+    `workers` is the number of client workers. The generator may use `threads`, which have a fixed order, except those
+    that are `busy`. It must take random numbers from `random`. `streams` holds all random streams by name; they are
+    separate so that the nemesis never changes the clients' random choices. `processes` maps each thread whose first
+    process was retired to its current process. `index` is the index of the next event.
     """
 
     time_ns: int

@@ -1,11 +1,11 @@
-"""The interpreter: decides what happens next, by Jepsen's rules, without doing any of it.
+"""The interpreter: decides which operation to invoke next, by Jepsen's rules. It performs no I/O.
 
 - A thread does one thing at a time.
 - A completion is taken into account before anything new is generated, so that no concurrency is invented.
 - An operation that ended `info` may still be in flight. So its process is retired, and the thread continues as a new
   process, whose number is greater by the number of workers.
 
-The driver tells it the time and what completed, and carries out its decisions.
+The driver passes in the time and the completions, and executes the invocations that the interpreter returns.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ CompletionType = Literal["ok", "fail", "info"]
 
 
 class Completion(Struct, frozen=True):
-    """How an operation ended: `ok`, `fail` (it certainly did not happen) or `info` (nobody knows).
+    """The outcome of an operation: `ok`, `fail` (it certainly did not take effect) or `info` (indeterminate).
 
-    Without a `value` the event repeats that of the invocation. `actual` is the value that made a cas fail.
+    Without a `value`, the event repeats the value of the invocation. `actual` is the value that made a cas fail.
     """
 
     type: CompletionType
@@ -55,8 +55,8 @@ class Interpreter:
         self._streams = streams
         self._threads: Threads = (*range(workers), NEMESIS)
         self._processes: dict[Thread, int] = {}
-        """The processes of those threads whose first one, which had the thread's own number, was retired."""
-        self._open: dict[Thread, Event] = {}
+        """The current process of each thread whose first process, numbered like the thread, was retired."""
+        self._pending: dict[Thread, Event] = {}
         self._generator: Generator = EXHAUSTED
         self._next_index = 0
 
@@ -72,34 +72,34 @@ class Interpreter:
         """Return what to do now. An event is an invocation: carry it out, then ask again."""
         step = self._generator.next(self._context(now_ns))
         if step is None:
-            return Wait() if self._open else Done()
+            return Wait() if self._pending else Done()
         answer, self._generator = step
         if answer is PENDING:
-            assert self._open, "a generator waits for an event, but nothing is in flight"
+            assert self._pending, "a generator waits for an event, but nothing is in flight"
             return Wait()
         if isinstance(answer, Later):
             assert answer.time_ns > now_ns, "a generator must not wait for a time that has passed"
             return answer
         thread = thread_of(answer, self._workers)
-        assert thread not in self._open, f"{thread} is busy"
-        self._open[thread] = answer
-        self._take_place(answer)
+        assert thread not in self._pending, f"{thread} is busy"
+        self._pending[thread] = answer
+        self._advance(answer)
         return answer
 
     def complete(self, invocation: Event, completion: Completion, now_ns: int) -> Event:
         """Return the event of this completion. Free the thread, and retire its process after `info`."""
         thread = thread_of(invocation, self._workers)
-        opened = self._open.pop(thread)
-        assert opened is invocation, f"{thread} does something else"
-        event = _completed(invocation, completion, self._next_index, now_ns)
-        self._take_place(event)
+        pending = self._pending.pop(thread)
+        assert pending is invocation, f"{thread} does something else"
+        event = _build_completion_event(invocation, completion, self._next_index, now_ns)
+        self._advance(event)
         if completion.type == "info" and event.process != NEMESIS:
             assert isinstance(event.process, int)
             self._processes[thread] = event.process + self._workers
         return event
 
-    def _take_place(self, event: Event) -> None:
-        """Tell the generator about the next event of the history."""
+    def _advance(self, event: Event) -> None:
+        """Advance the event index, and update the generator with the event."""
         self._next_index += 1
         self._generator = self._generator.update(self._context(event.time), event)
 
@@ -110,13 +110,13 @@ class Interpreter:
             self._threads,
             self._streams["generator"],
             self._streams,
-            self._open,
+            self._pending,
             self._processes,
             self._next_index,
         )
 
 
-def _completed(invocation: Event, completion: Completion, index: int, now_ns: int) -> Event:
+def _build_completion_event(invocation: Event, completion: Completion, index: int, now_ns: int) -> Event:
     return Event(
         index=index,
         time=now_ns,

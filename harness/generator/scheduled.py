@@ -1,4 +1,4 @@
-"""Explicit operations: these clients do this at these times, instead of what a workload draws."""
+"""Explicit operations: a fixed list of client operations with their times, used instead of a workload's generator."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_d
 Operations = tuple[ScheduledOperation, ...]
 
 
-def scheduled(operations: Iterable[ScheduledOperation], origin_ns: int) -> Generator:
+def scheduled_generator(operations: Iterable[ScheduledOperation], origin_ns: int) -> Generator:
     """Return the generator of these operations, with times counted from `origin_ns`."""
     return _Scheduled(tuple(sorted(operations, key=lambda operation: operation.time_ns)), origin_ns)
 
@@ -48,14 +48,14 @@ class _Scheduled(Struct, frozen=True):
         while position < len(operations) and self.origin_ns + operations[position].time_ns <= context.time_ns:
             position += 1
         due = self.waiting + operations[self.position : position]
-        for place, one in enumerate(due):
-            if one.client not in context.busy:
-                then = _Scheduled(operations, self.origin_ns, position, due[:place] + due[place + 1 :])
-                return context.invocation(one.client, one.f, one.key, one.value), then
-        then = _Scheduled(operations, self.origin_ns, position, due)
+        for index, op in enumerate(due):
+            if op.client not in context.busy:
+                remaining = _Scheduled(operations, self.origin_ns, position, due[:index] + due[index + 1 :])
+                return context.invocation(op.client, op.f, op.key, op.value), remaining
+        remaining = _Scheduled(operations, self.origin_ns, position, due)
         if position < len(operations):
-            return Later(self.origin_ns + operations[position].time_ns), then
-        return (PENDING, then) if due else None
+            return Later(self.origin_ns + operations[position].time_ns), remaining
+        return (PENDING, remaining) if due else None
 
     def update(self, context: Context, event: Event) -> Generator:
         return self

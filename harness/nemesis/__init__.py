@@ -1,4 +1,4 @@
-"""The faults, by name."""
+"""The nemesis injects faults into the cluster. `FAULTS` maps the name of each built-in fault to its class."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.faults.pause import PauseFault
 from splitbrain.harness.nemesis.faults.restart import RestartFault
 from splitbrain.harness.nemesis.faults.slow import SlowFault
 
-_KINDS = (
+_FAULT_CLASSES = (
     PartitionFault,
     ClientsFault,
     PacketsFault,
@@ -34,4 +34,4 @@ _KINDS = (
     EventFault,
     MembershipFault,
 )
-FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _KINDS}
+FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}

@@ -1,6 +1,7 @@
-"""Explicit schedules: these faults at these times, instead of random ones.
+"""Explicit schedules: a fixed list of faults with their times, used instead of a random schedule.
 
-A fault and its end are one value. So no tool that removes, moves or simplifies faults can leave one in force.
+The start and the end of a fault are one value, a `FaultWindow`, so code that removes, moves or simplifies faults cannot
+accidentally leave one active.
 """
 
 from __future__ import annotations
@@ -17,29 +18,30 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime
+from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
 from splitbrain.harness.nemesis.record import (
     OVERTIME,
     RESOLVED,
     RecordedFault,
     Skipped,
+    find_failed_attempts,
     recorded_faults,
-    start_of,
-    stop_of,
-    tried_in_vain,
+    start_operation,
+    stop_operation,
 )
 from splitbrain.harness.untrusted_files import Integer
 
-_MOST_OVERTIME_NS = 600_000_000_000
+_MAX_OVERTIME_NS = 600_000_000_000
 
 
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One fault from beginning to end, in nanoseconds since the run began.
+    """One fault of a schedule. Times are in nanoseconds since the start of the run.
 
-    Without `end_ns` it lasts until the run ends. `asked` is the request: a word for each question, a number for each
-    parameter that was given. `resolved` is the injection that it became; None to resolve it anew. A `lasting` fault
-    begins when all others are over, and stays in force while the cluster has to recover. `overtime_ns` is for how long
-    clients work beyond the time limit; a run that waited for its faults notes that at the first one.
+    Without `end_ns`, the fault lasts until the run ends. `asked` is the request: an option for each of the fault's
+    choices, and a number for each parameter that was specified. `resolved` is the concrete injection, or None to choose
+    the targets again. A `lasting` (persistent) fault begins after all others have ended, and stays active while the
+    cluster must recover. `overtime_ns` is how long clients keep running after the time limit; a run that was extended
+    for its faults records this in its first window.
     """
 
     fault: str
@@ -54,16 +56,18 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 Schedule = tuple[FaultWindow, ...]
 
 
-def recorded(events: Sequence[Event], lasting: Collection[str] = (), origin_ns: int | None = None) -> Schedule:
-    """Return the faults in a history, in the order in which they began, and attempts that may have had an effect.
+def schedule_from_history(
+    events: Sequence[Event], lasting: Collection[str] = (), origin_ns: int | None = None
+) -> Schedule:
+    """Return the faults in a history ordered by start time, including failed attempts that may have had an effect.
 
-    A fault begins when it was applied, which may be long after the operation that began it: it may wait for a leader.
-    `lasting` names those that were in force until the end. Times count from `origin_ns`, or from the first event.
+    A window begins when the fault was applied. This may be long after its operation began, because a fault may wait for
+    a leader. `lasting` names the persistent faults. Times are relative to `origin_ns`, or to the first event.
     """
     if origin_ns is None:
         origin_ns = events[0].time if events else 0
-    faults = [_window(fault, origin_ns, fault.name in lasting) for fault in recorded_faults(events)]
-    attempts = [_attempt(name, skipped, origin_ns) for name, skipped in tried_in_vain(events)]
+    faults = [_fault_to_window(fault, origin_ns, fault.name in lasting) for fault in recorded_faults(events)]
+    attempts = [_attempt_to_window(name, skipped, origin_ns) for name, skipped in find_failed_attempts(events)]
     windows = sorted([*faults, *attempts], key=lambda window: window.begin_ns)
     overtime_ns = next((event.value for event in events if event.f == OVERTIME and event.process == NEMESIS), 0)
     if windows and isinstance(overtime_ns, int):
@@ -71,7 +75,7 @@ def recorded(events: Sequence[Event], lasting: Collection[str] = (), origin_ns: 
     return tuple(windows)
 
 
-def _attempt(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
+def _attempt_to_window(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
     assert skipped.asked is not UNSET
     assert skipped.resolved is not UNSET
     assert skipped.applied_ns is not UNSET
@@ -79,33 +83,33 @@ def _attempt(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
     return FaultWindow(fault, begin_ns, begin_ns + 1, skipped.asked, skipped.resolved)
 
 
-def _window(fault: RecordedFault, origin_ns: int, lasting: bool) -> FaultWindow:
+def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> FaultWindow:
     begun, stop = fault.begun, fault.ended
     begin_ns = (fault.start.invoked_ns if begun.applied_ns is None else begun.applied_ns) - origin_ns
-    # A restart may end at once, but in a schedule it must not end before it begins.
+    # A restart may end immediately, but a window must end after it begins.
     stopped_ns = fault.lifted_ns if fault.lifted_ns is not None or stop is None else stop.invoked_ns
     end_ns = None if stopped_ns is None else max(stopped_ns - origin_ns, begin_ns + 1)
     return FaultWindow(fault.name, begin_ns, end_ns, fault.asked, begun.resolved, lasting)
 
 
-def problems(schedule: Sequence[FaultWindow]) -> list[str]:
-    """Return what is wrong with a schedule, a line for each problem. Faults of one kind must not overlap."""
-    found = []
+def find_schedule_problems(schedule: Sequence[FaultWindow]) -> list[str]:
+    """Validate a schedule and return one message per problem. Faults of the same type must not overlap."""
+    problems = []
     for window in schedule:
         where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
         if window.fault not in FAULTS:
-            found.append(f"{where}: unknown fault; choose from {', '.join(FAULTS)}")
-        elif problem := FAULTS[window.fault].problem(window.asked):
-            found.append(f"{where}: {problem}")
-        if not 0 <= window.overtime_ns <= _MOST_OVERTIME_NS:
-            found.append(f"{where}: overtime_ns must be from 0 to {_MOST_OVERTIME_NS}")
+            problems.append(f"{where}: unknown fault; choose from {', '.join(FAULTS)}")
+        elif problem := FAULTS[window.fault].find_problem(window.asked):
+            problems.append(f"{where}: {problem}")
+        if not 0 <= window.overtime_ns <= _MAX_OVERTIME_NS:
+            problems.append(f"{where}: overtime_ns must be from 0 to {_MAX_OVERTIME_NS}")
         if not 0 <= window.begin_ns < _end_ns(window):
-            found.append(f"{where}: must begin after the run does, and before its own end")
+            problems.append(f"{where}: must begin after the run does, and before its own end")
     for fault, windows in groupby(sorted(schedule, key=lambda window: window.fault), lambda window: window.fault):
         for earlier, later in pairwise(sorted(windows, key=lambda window: window.begin_ns)):
             if later.begin_ns < _end_ns(earlier):
-                found.append(f"schedule: {short(fault)} at {later.begin_ns / 1e9:g} s: overlaps the one before it")
-    return found
+                problems.append(f"schedule: {short(fault)} at {later.begin_ns / 1e9:g} s: overlaps the one before it")
+    return problems
 
 
 def _end_ns(window: FaultWindow) -> float:
@@ -113,65 +117,74 @@ def _end_ns(window: FaultWindow) -> float:
 
 
 class Script(Struct, frozen=True):
-    """Operations of the nemesis at given times, counted from the first call of `next`. They are late if it is busy."""
+    """A generator of nemesis operations at fixed times, relative to the first call of `next`.
 
-    moments: tuple[tuple[int, Template], ...]
+    An operation is delayed if the nemesis is busy when it is due.
+    """
+
+    operations: tuple[tuple[int, Template], ...]
     origin_ns: int | None = None
 
     def next(self, context: Context) -> Step | None:
-        if not self.moments:
+        if not self.operations:
             return None
         origin_ns = context.time_ns if self.origin_ns is None else self.origin_ns
-        due_ns, template = origin_ns + self.moments[0][0], self.moments[0][1]
+        due_ns, template = origin_ns + self.operations[0][0], self.operations[0][1]
         if not context.free:
-            return PENDING, Script(self.moments, origin_ns)
+            return PENDING, Script(self.operations, origin_ns)
         if context.time_ns < due_ns:
-            return Later(due_ns), Script(self.moments, origin_ns)
-        return context.invocation(NEMESIS, *template), Script(self.moments[1:], origin_ns)
+            return Later(due_ns), Script(self.operations, origin_ns)
+        return context.invocation(NEMESIS, *template), Script(self.operations[1:], origin_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
         return self
 
 
-def beside(operations: Generator, schedule: Sequence[FaultWindow], limit_s: float) -> Generator:
-    """Return the main phase of a run: the operations of clients, and these faults."""
-    both = AnyOf((operations, nemesis(generator(schedule))))
+def main_phase_generator(operations: Generator, schedule: Sequence[FaultWindow], limit_s: float) -> Generator:
+    """Return the generator of a run's main phase: the client operations, concurrently with the scheduled faults."""
+    combined = AnyOf((operations, nemesis(fault_generator(schedule))))
     if overtime_ns := max((window.overtime_ns for window in schedule), default=0):
-        exactly_s = (int(limit_s * 1e9) + overtime_ns + 0.5) / 1e9  # it is rounded down
-        return Sequential((TimeLimit(exactly_s, both), overtime(overtime_ns)))
-    return TimeLimit(seconds(schedule, limit_s), both)
+        total_s = (int(limit_s * 1e9) + overtime_ns + 0.5) / 1e9  # the 0.5 ns offsets truncation in `TimeLimit`
+        return Sequential((TimeLimit(total_s, combined), overtime_generator(overtime_ns)))
+    return TimeLimit(main_phase_seconds(schedule, limit_s), combined)
 
 
-def seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float:
-    """Return how long clients are at work: until the time limit, or until faults that first came after it are over.
+def main_phase_seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float:
+    """Return how long clients run: until the time limit, or until faults that begin after the limit have ended.
 
-    Older schedules have such late faults, and no `overtime_ns`. Those that close a run
-    do not count: they come once more after it has recovered.
+    Older schedules contain such late faults and have no `overtime_ns`. Closing faults (`Fault.closing`) and persistent
+    faults do not extend the main phase, because they are injected after it.
     """
-    run = Deadlines.of(0, limit_s)
-    late = [
+    deadlines = Deadlines.for_run(0, limit_s)
+    late_ends_ns = [
         window.begin_ns if window.end_ns is None else window.end_ns
         for window in schedule
-        if window.begin_ns >= run.end_ns and window.asked != FAULTS[window.fault].closing and not window.lasting
+        if window.begin_ns >= deadlines.end_ns and window.asked != FAULTS[window.fault].closing and not window.lasting
     ]
-    return max(run.end_ns, min(max(late, default=0), run.end_ns + 2 * run.patience_ns)) / 1e9
+    return max(deadlines.end_ns, min(max(late_ends_ns, default=0), deadlines.end_ns + 2 * deadlines.extension_ns)) / 1e9
 
 
-def generator(schedule: Sequence[FaultWindow]) -> Generator:
-    """Return the generator of these faults, but for lasting ones and strikes. Ends come before simultaneous starts."""
-    passing = [window for window in schedule if not (window.lasting or FAULTS[window.fault].is_triggered)]
-    moments = [moment for window in passing for moment in _moments(window)]
-    return Script(tuple((time_ns, template) for time_ns, _, template in sorted(moments, key=lambda one: one[:2])))
+def fault_generator(schedule: Sequence[FaultWindow]) -> Generator:
+    """Return the generator of the scheduled faults, except persistent and triggered ones.
+
+    At equal times, stop operations come before start operations.
+    """
+    timed_windows = [window for window in schedule if not (window.lasting or FAULTS[window.fault].is_triggered)]
+    entries = [entry for window in timed_windows for entry in _timed_operations(window)]
+    return Script(tuple((time_ns, template) for time_ns, _, template in sorted(entries, key=lambda entry: entry[:2])))
 
 
 def lasting_generator(schedule: Sequence[FaultWindow], origin_ns: int) -> Generator | None:
-    """Return the generator that begins the lasting faults, at times counted from `origin_ns`; None without any."""
-    begins = [next(_moments(window)) for window in schedule if window.lasting]
+    """Return the generator that starts the persistent faults, at times relative to `origin_ns`, or None if there are
+    none.
+    """
+    begins = [next(_timed_operations(window)) for window in schedule if window.lasting]
     return Script(tuple((time_ns, template) for time_ns, _, template in begins), origin_ns) if begins else None
 
 
-def _moments(window: FaultWindow) -> Iterator[tuple[int, int, Template]]:
+def _timed_operations(window: FaultWindow) -> Iterator[tuple[int, int, Template]]:
+    """Yield (time, tie-breaking rank, operation) for the start of the window, and for its end if it has one."""
     resolved = {} if window.resolved is None else {RESOLVED: window.resolved}
-    yield window.begin_ns, 1, Template(start_of(window.fault), value={**window.asked, **resolved})
+    yield window.begin_ns, 1, Template(start_operation(window.fault), value={**window.asked, **resolved})
     if window.end_ns is not None:
-        yield window.end_ns, 0, Template(stop_of(window.fault))
+        yield window.end_ns, 0, Template(stop_operation(window.fault))

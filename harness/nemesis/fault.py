@@ -1,10 +1,10 @@
-"""The contract of a fault: how it is requested, resolved to nodes, injected, observed and undone.
+"""The interface of a fault: how it is requested, resolved to nodes, injected, observed and undone.
 
-A fault has two halves. A `Fault` is what a test requests, in symbols: `kill:leader`. On the cluster as it is, it
-resolves to an `Injection`, which names its nodes and holds all that is needed to apply it, to undo it, and to apply it
-again in another run. Only `apply` and `undo` touch the cluster; everything else is pure.
+A `Fault` is the symbolic request of a test, such as `kill:leader`. Given the current state of the cluster, it resolves
+to an `Injection`, which names concrete nodes and holds everything needed to apply the fault, undo it, and repeat it in
+another run. Only `apply` and `undo` change the cluster; all other methods are pure.
 
-Not responsible for the order of these steps: that is `nemesis.controller`.
+`nemesis.controller` decides the order of these steps.
 """
 
 from __future__ import annotations
@@ -20,129 +20,134 @@ from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation, PacketFilter, Pair
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.parameters import Parameter
-from splitbrain.harness.nemesis.record import STILL_SERVED_BY, Evidence, with_unseen
-from splitbrain.harness.nemesis.targets import LEADER, MINORITIES, View
+from splitbrain.harness.nemesis.record import STILL_SERVED_BY, Evidence, with_unproved_nodes
+from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, ClusterView
 from splitbrain.harness.systems.cluster import ClusterObservation
 
 
 class _AbstractStruct(msgspec.StructMeta, ABCMeta):
-    """The type of structs with abstract methods."""
+    """The metaclass of structs with abstract methods."""
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=_AbstractStruct):
-    """One kind of fault (a Jepsen nemesis package); an instance is a request for one fault of that kind.
+    """A subclass is a type of fault (a Jepsen nemesis package); an instance is a request for one such fault.
 
-    The fields of a subclass are the keys of its `choices` and `parameters`.
+    The fields of a subclass are the keys of its `choices` and `parameters`. A fault may have several variants, which
+    its `kind` choice selects: `disk:slow`, `disk:full`.
     """
 
     name: ClassVar[str]
     about: ClassVar[str]
-    """What it does, in a few words for a table."""
+    """A short description, for `splitbrain nemesis`."""
     requires: ClassVar[str] = "nothing"
     """What the machine must provide, in a few words."""
     proof: ClassVar[str]
     """The evidence that proves it, in a few words."""
     may_break: ClassVar[str] = "nothing outside the node"
-    """What else on the machine it may harm."""
+    """What else on the machine the fault may harm."""
     capability: ClassVar[Capability]
-    """What an environment must be able to do for it."""
-    needs: ClassVar[Mapping[str, Capability]] = {}
-    """The capabilities that some of its kinds need instead."""
+    """The capability that the environment must have."""
+    capability_by_kind: ClassVar[Mapping[str, Capability]] = {}
+    """The kinds that need another capability instead of `capability`."""
     choices: ClassVar[Mapping[str, Mapping[str, int]]] = {}
-    """The options of each choice, with the weights by which they are drawn if the user makes none."""
-    at_followers: ClassVar[Mapping[str, str]] = {}
-    """The choices that leave followers behind while they still answer clients."""
+    """The options of each choice, with the weights for picking one at random if the user specifies none."""
+    follower_choices: ClassVar[Mapping[str, str]] = {}
+    """The options that make followers fall behind while they can still answer clients."""
     parameters: ClassVar[Mapping[str, Parameter]] = {}
-    """The numbers that a user may give. Those not given are drawn, or have a default."""
-    kind_of: ClassVar[Mapping[str, str]] = {}
+    """The numeric parameters. One that the user omits is chosen at random or has a default."""
+    kind_by_parameter: ClassVar[Mapping[str, str]] = {}
     """The kind to which a parameter belongs: giving the parameter selects the kind."""
     injection: ClassVar[type[Injection]]
-    """What it resolves to."""
+    """The class of injection that the fault resolves to."""
     seen_in_status: ClassVar[bool] = False
-    """Whether its evidence comes from the status that nodes report, which is slower to get than observations."""
+    """Whether evidence comes from the status that nodes report, which is slower to collect than other observations."""
     holds_nodes: ClassVar[bool] = False
-    """Whether it controls the processes of its nodes, so that no other such fault may hit them."""
+    """Whether the fault controls the processes of its nodes, so that no other such fault may target them."""
     is_momentary: ClassVar[bool] = False
-    """Whether it is over as soon as it was applied, so that other faults may hit its nodes."""
+    """Whether the fault is over as soon as it is applied, so that other faults may target its nodes."""
     is_triggered: ClassVar[bool] = False
-    """Whether it comes when a trace has a certain record, which may be never, instead of at its own pace."""
+    """Whether the fault is injected after a certain trace event, which may never occur, instead of periodically."""
     needs_majority: ClassVar[bool] = False
-    """Whether it takes effect, and can be undone, only while a majority of the nodes works. All of them report it."""
+    """Whether applying and undoing the fault need a working majority. Evidence then uses the status of all nodes."""
     needs_peers: ClassVar[bool] = False
-    """Whether it takes place between nodes, so that a single node cannot have it."""
+    """Whether the fault acts between nodes, and so is impossible in a single-node cluster."""
     follows_traffic: ClassVar[bool] = False
-    """Whether it must know which nodes talk to each other while no leader is known."""
+    """Whether choosing targets needs to know which nodes exchange packets when no leader is known."""
     closing: ClassVar[Mapping[str, str | float] | None] = None
-    """What it does once more at the end of a run with restarts, when the cluster has recovered."""
+    """The request that is injected once more at the end of a run with restarts, after the cluster has recovered."""
     silences_nodes: ClassVar[bool] = False
-    """Whether its nodes cannot answer the harness while it is in force."""
+    """Whether the target nodes cannot answer the harness while the fault is active."""
     pace: ClassVar[tuple[float, float]] = (0.5, 0.5)
-    """The average times in force and not in force, in intervals."""
+    """The mean active and inactive times, as multiples of the fault's interval."""
 
     draw: int | None = None
-    """Fixes all random choices, so that it resolves the same way on the same cluster whatever faults came before."""
+    """A seed for the fault's random choices, so that they do not depend on the faults that came before."""
 
     @classmethod
-    def requested(cls, answers: Mapping[str, object]) -> Self:
-        """Return the fault that these answers request, as a history or a schedule has them."""
-        return msgspec.convert(answers, cls)
+    def from_request(cls, request: Mapping[str, object]) -> Self:
+        """Build a fault from a request as it is stored in a history or a schedule."""
+        return msgspec.convert(request, cls)
 
     @classmethod
-    def problem(cls, answers: Mapping[str, object]) -> str | None:
-        """Return what is wrong with a complete request; None if nothing is."""
-        for question, words in cls.choices.items():
-            if answers.get(question) not in list(words):
-                return f"{question} must be one of {', '.join(words)}"
-        if unknown := [name for name in answers if name not in {"draw", *cls.choices, *cls.parameters}]:
+    def find_problem(cls, request: Mapping[str, object]) -> str | None:
+        """Validate a complete request. Return an error message, or None if it is valid."""
+        for choice, options in cls.choices.items():
+            if request.get(choice) not in list(options):
+                return f"{choice} must be one of {', '.join(options)}"
+        if unknown := [name for name in request if name not in {"draw", *cls.choices, *cls.parameters}]:
             return f"unknown parameter {short(unknown[0])}"
         try:
-            cls.requested(answers)
+            cls.from_request(request)
         except msgspec.ValidationError as error:
             return short(str(error))
         return None
 
     @classmethod
-    def recorded(cls, resolved: Mapping[str, object]) -> Injection:
-        """Return the injection that a history, a schedule or a ledger describes."""
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        """Build an injection from the `resolved` value of a history, a schedule or the undo log."""
         return msgspec.convert(resolved, cls.injection)
 
     @classmethod
     def capabilities(cls) -> Mapping[str, Capability]:
-        """Return the capability that each of its kinds needs; of a fault without kinds, under an empty name."""
-        return {kind: cls.needs.get(kind, cls.capability) for kind in cls.choices.get("kind", ("",))}
+        """Return the capability that each kind needs. A fault without kinds has one entry, with an empty key."""
+        return {kind: cls.capability_by_kind.get(kind, cls.capability) for kind in cls.choices.get("kind", ("",))}
 
     @classmethod
-    def conflict(cls, answers: Mapping[str, object]) -> str | None:
-        """Return why these answers contradict each other; None if they do not."""
-        kind = answers.get("kind")
-        other = next((name for name in answers if cls.kind_of.get(name, kind) != kind), None)
-        return None if other is None else f"{other} is a parameter of {cls.name}:{cls.kind_of[other]}, not of {kind}"
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        """Return an error message if the options of a request contradict each other, else None."""
+        kind = request.get("kind")
+        other = next((name for name in request if cls.kind_by_parameter.get(name, kind) != kind), None)
+        return (
+            None
+            if other is None
+            else f"{other} is a parameter of {cls.name}:{cls.kind_by_parameter[other]}, not of {kind}"
+        )
 
     takes_minority: ClassVar[bool] = True
-    """Whether nodes are lost to the cluster while it is in force."""
+    """Whether the fault may take nodes out of service while it is active."""
 
     @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
-        """Return whether a correct cluster can work under a fault with these answers, however long it lasts."""
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        """Return whether a correct cluster stays available under the requested fault, however long it lasts."""
         return False
 
     @classmethod
-    def needs_own_disk(cls, answers: Mapping[str, object]) -> bool:
-        """Return whether a fault with these answers may fill a disk, so that each node needs one of its own."""
+    def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
+        """Return whether the requested fault may fill a disk, so that each node needs a separate one."""
         return False
 
     @property
     @abstractmethod
     def wants_leader(self) -> bool:
-        """Whether it is aimed at the leader: then it waits for a running election to end."""
+        """Whether the fault targets the leader, and so waits for an election in progress to finish."""
 
     @abstractmethod
-    def resolve(self, view: View, random: Random) -> Injection:
-        """Return what to do on the cluster as it is. Pure. Raises `NothingToHit`."""
+    def resolve(self, view: ClusterView, random: Random) -> Injection:
+        """Choose the targets and parameters for the current state of the cluster. Pure. Raises `NoTargetError`."""
 
 
 class NodeFault(Fault, frozen=True, kw_only=True):
-    """A fault of some nodes, chosen by a name that `nemesis.targets` knows."""
+    """A fault on the nodes that `target` selects; see `nemesis.targets`."""
 
     target: str
 
@@ -157,14 +162,14 @@ class OutageFault(NodeFault, frozen=True, kw_only=True):
     holds_nodes = True
 
     @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
-        return answers.get("target") in MINORITIES
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        return request.get("target") in MINORITY_TARGETS
 
 
 class Observations(msgspec.Struct, frozen=True):
-    """The cluster before a fault, when it had just been applied (None until then), and now.
+    """Observations of the cluster: before a fault, just after it was applied (None until then), and now.
 
-    `hit` is what `Injection.apply` returned.
+    `hit` is the result of `Injection.apply`.
     """
 
     before: ClusterObservation
@@ -182,44 +187,49 @@ class Observations(msgspec.Struct, frozen=True):
         return _listeners(self.now, node)
 
     def older_listeners(self, nodes: Iterable[Node]) -> dict[Node, list[Listener]]:
-        """Return which processes listen on the ports of these nodes that were there before the fault."""
-        return {node: [one for one in _listeners(self.now, node) if self._is_older(node, one)] for node in nodes}
+        """Return, for each node, the processes that listen on its port and were started before the fault."""
+        return {
+            node: [listener for listener in _listeners(self.now, node) if self._is_older(node, listener)]
+            for node in nodes
+        }
 
     def _is_older(self, node: Node, listener: Listener) -> bool:
-        if not listener.pid:  # nobody knows, so it proves nothing
+        if not listener.pid:  # an unidentified process may be old, so it must not count as evidence
             return True
         if listener.age_ms is None:
-            return any(listener.pid == one.pid for one in _listeners(self.before, node))
+            return any(listener.pid == earlier.pid for earlier in _listeners(self.before, node))
         return listener.age_ms > (self.now.time_ns - self.before.time_ns) / 1e6
 
     def caught(self, nodes: Iterable[Node], kind: PacketFilter) -> dict[Node, int]:
         """Return how many packets the filter of that kind has caught at each node, without nodes where it is 0."""
-        return positive((node, self.increase(node, lambda seen: seen.caught.get(kind, 0))) for node in nodes)
+        return nonzero_counts(
+            (node, self.increase(node, lambda observation: observation.caught.get(kind, 0))) for node in nodes
+        )
 
 
-def _listeners(seen: ClusterObservation, node: Node) -> Sequence[Listener]:
-    return seen.nodes[node].get(PortUse).listeners if node in seen.nodes else ()
+def _listeners(observation: ClusterObservation, node: Node) -> Sequence[Listener]:
+    return observation.nodes[node].get(PortUse).listeners if node in observation.nodes else ()
 
 
 class Injection(msgspec.Struct, frozen=True, metaclass=_AbstractStruct):
-    """A fault on named nodes. Encoded as JSON it is the `resolved` of histories, schedules and ledgers."""
+    """A fault resolved to concrete nodes. Its JSON form is `resolved` in histories, schedules and the undo log."""
 
     nodes: tuple[Node, ...]
 
     @property
     def cut_links(self) -> frozenset[Pair]:
-        """The links that it cuts. Probes are sent on them to see whether it works."""
+        """The links that the fault cuts. The controller probes them to verify the cut."""
         return frozenset()
 
     @abstractmethod
     def describe(self) -> str:
-        """Return what it does in a few words: `n3 from n1, n2`."""
+        """Return a short description, such as `n3 from n1, n2`."""
 
     @abstractmethod
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool] | None:
-        """Inject the fault. Return at which nodes there was something to hit, if the environment can tell.
+        """Inject the fault. Return whether it took effect on each node, if the environment can tell.
 
-        Raises `EnvironmentFailure`, or `NothingToHit` if it turned out that there is nothing to do, or to undo.
+        Raises `EnvironmentFailure`, or `NoTargetError` if there turned out to be nothing to do and so nothing to undo.
         """
 
     @abstractmethod
@@ -228,14 +238,14 @@ class Injection(msgspec.Struct, frozen=True, metaclass=_AbstractStruct):
 
     @abstractmethod
     def evidence(self, observed: Observations) -> Evidence | None:
-        """Return what proves that the fault is in force; None if nothing does. Pure."""
+        """Return the evidence that the fault is active, or None if there is none. Pure."""
 
     @abstractmethod
     def remains(self, observed: Observations) -> str | None:
-        """Return what is still in force after it was undone; None if nothing is. Pure."""
+        """Describe what is still in effect after `undo`, or return None if nothing is. Pure."""
 
     def lost(self, observed: Observations) -> str | None:
-        """Return what has stopped working by itself; None if nothing has, or if that is unknown. Pure."""
+        """Describe any part of the fault that ended before `undo`, or return None if none is known to have. Pure."""
         return None
 
     def undo_evidence(self, observed: Observations) -> Evidence:
@@ -243,34 +253,38 @@ class Injection(msgspec.Struct, frozen=True, metaclass=_AbstractStruct):
         return {}
 
 
-def positive(counts: Iterable[tuple[Node, int]]) -> dict[Node, int]:
+def nonzero_counts(counts: Iterable[tuple[Node, int]]) -> dict[Node, int]:
     """Return the counts by node, without those that are 0."""
     return {node: count for node, count in counts if count}
 
 
-def evidence_at(nodes: Iterable[Node], measures: Mapping[str, Mapping[Node, object]]) -> Evidence | None:
-    """Return the measures as evidence, with the nodes that lack any of them; None if all are empty."""
+def build_node_evidence(nodes: Iterable[Node], measures: Mapping[str, Mapping[Node, object]]) -> Evidence | None:
+    """Return the measures as evidence, listing the nodes that lack any of them. Return None if all are empty."""
     unseen = [node for node in nodes if not all(measure.get(node) for measure in measures.values())]
-    return with_unseen(measures, unseen) if any(measures.values()) else None
+    return with_unproved_nodes(measures, unseen) if any(measures.values()) else None
 
 
-def evidence_of_processes(
+def build_process_evidence(
     measure: Mapping[Node, object], name: str, nodes: Sequence[Node], missed: Mapping[Node, Sequence[Listener]]
 ) -> Evidence | None:
-    """Return the measure as evidence if it has all nodes; `missed` are processes that still serve their ports."""
+    """Return the evidence for a fault on processes: `measure` under the key `name`, if it covers all nodes.
+
+    `missed` lists the processes that the fault missed and that still serve a node's port. If there are any, the
+    evidence names them and marks their nodes as unproved.
+    """
     serving = {node: ", ".join(map(str, listeners)) for node, listeners in missed.items() if listeners}
     if serving:
-        return with_unseen({name: measure, STILL_SERVED_BY: serving}, list(serving))
+        return with_unproved_nodes({name: measure, STILL_SERVED_BY: serving}, list(serving))
     return {name: measure} if len(measure) == len(nodes) else None
 
 
-def filters_lost(nodes: Sequence[Node], now: ClusterObservation, kind: PacketFilter) -> str | None:
-    """Return which of the nodes have no packet filter of that kind any more; None if all have one."""
-    open_nodes = [node for node in nodes if kind not in now.nodes[node].caught]
-    return f"the packet filter of {', '.join(open_nodes)} is gone" if open_nodes else None
+def describe_missing_filters(nodes: Sequence[Node], now: ClusterObservation, kind: PacketFilter) -> str | None:
+    """Return a message naming the nodes whose packet filter of that kind has disappeared, or None."""
+    unfiltered = [node for node in nodes if kind not in now.nodes[node].caught]
+    return f"the packet filter of {', '.join(unfiltered)} is gone" if unfiltered else None
 
 
-def filters_left(now: ClusterObservation, kind: PacketFilter) -> str | None:
-    """Return which nodes still have a packet filter of that kind; None if none has."""
-    nodes = [node for node, seen in now.nodes.items() if kind in seen.caught]
+def describe_remaining_filters(now: ClusterObservation, kind: PacketFilter) -> str | None:
+    """Return a message naming the nodes that still have a packet filter of that kind, or None."""
+    nodes = [node for node, observation in now.nodes.items() if kind in observation.caught]
     return f"packet filters are still in place at {', '.join(nodes)}" if nodes else None

@@ -1,6 +1,6 @@
-"""Fault rows: what `results.json` says of each fault, with its impact on clients.
+"""The fault rows of `results.json`: each fault of a run, with its impact on clients.
 
-Not responsible for judging a run by them: that is `harness.run.judge`.
+`harness.run.judge` decides how they affect the verdict.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from splitbrain.harness.nemesis.record import Ended, Evidence, RecordedFault, is
 from splitbrain.harness.nemesis.specs import format_fault
 from splitbrain.harness.systems.client import is_answer
 
-_NS = 1e9
-_AROUND_NS = 2_000_000_000
-"""How long before and after a fault an answer shows that there was something to disturb: about an election."""
-_SLOW = 2.0
+_NS_PER_S = 1e9
+_ANSWER_MARGIN_NS = 2_000_000_000
+"""A reply within this time of a fault shows that the cluster was serving clients. It is about one election."""
+_SLOW_FACTOR = 2.0
 """An operation is slow if it took this many times as long as the median of the run."""
 
 Second = Annotated[float, Meta(ge=-1e9, le=1e9)]
 
 
 class Effect(Struct, frozen=True):
-    """What a fault changed: leaders and terms before and after, and how the operations during it ended.
+    """The effect of a fault: leaders and terms before and after it, and the outcomes of concurrent operations.
 
-    `slow` counts those of `ok` that took much longer than usual. There are no counts for a fault without an end.
+    `slow` counts the `ok` operations that took much longer than usual. A fault that never ended has no counts.
     """
 
     leaders: tuple[tuple[Node, ...], ...] = ()
@@ -42,17 +42,17 @@ class Effect(Struct, frozen=True):
 
     @property
     def counts(self) -> dict[str, int]:
-        """The operations by how they ended."""
+        """The number of operations with each outcome."""
         counts = {"ok": self.ok, "fail": self.fail, "info": self.info, "slow": self.slow}
         return {kind: count for kind, count in counts.items() if count is not UNSET}
 
 
 class FaultRow(Struct, frozen=True, kw_only=True):
-    """One fault of a run. Times are in seconds since its start.
+    """One fault of a run. Times are in seconds since the start of the run.
 
-    `asked` is the request as `--nemesis` takes it, `resolved` what it became. `trouble` says why it could not be
-    applied, `lost` what had ceased to be in force before it was undone. A fault is `unanswered` if no client got an
-    answer during it, or shortly before or after: it hit a cluster that was down anyway, and does not count.
+    `asked` is the request in `--nemesis` syntax, and `resolved` describes the injection. `trouble` is the error if the
+    fault could not be applied. `lost` describes any part that ended before it was undone. A fault is `unanswered` if no
+    client got a reply during it, or shortly before or after: the cluster was already down, so the fault does not count.
     """
 
     fault: str
@@ -70,31 +70,31 @@ class FaultRow(Struct, frozen=True, kw_only=True):
 
     @property
     def proved(self) -> bool:
-        """Whether there is evidence that it was in force at each of its nodes, and until its end."""
+        """Whether there is evidence that the fault was active on each of its nodes until it was undone."""
         return is_proved(self.evidence) and self.lost is None
 
 
 def fault_rows(events: Sequence[Event]) -> tuple[FaultRow, ...]:
     """Return a row for each fault in a history, in the order in which they began."""
     impact = ClientImpact(events)
-    return tuple(_row(fault, impact) for fault in recorded_faults(events))
+    return tuple(_build_row(fault, impact) for fault in recorded_faults(events))
 
 
-def _row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
+def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
     begun, stop = fault.begun, fault.ended
     begin_ns = fault.start.completed_ns if begun.applied_ns is None else begun.applied_ns
     effect, ended = Effect((begun.leaders,), (begun.term,)), Ended()
     if stop is not None:
         ended = stop.outcome if isinstance(stop.outcome, Ended) else ended
-        counts = impact.between(begin_ns, stop.completed_ns)
+        counts = impact.count_outcomes(begin_ns, stop.completed_ns)
         effect = Effect((begun.leaders, ended.leaders), (begun.term, ended.term), **counts)
     return FaultRow(
         fault=fault.name,
         asked=format_fault(fault.name, fault.asked),
         resolved=begun.description,
         nodes=begun.nodes,
-        begin=begin_ns / _NS,
-        end=None if stop is None else stop.completed_ns / _NS,
+        begin=begin_ns / _NS_PER_S,
+        end=None if stop is None else stop.completed_ns / _NS_PER_S,
         evidence=ended.evidence or begun.evidence,
         believed_ms=begun.believed_ms,
         effect=effect,
@@ -105,7 +105,7 @@ def _row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
 
 
 class ClientImpact:
-    """How client operations fared, for any period of a run. One pass prepares it; a query costs what it counts."""
+    """An index of client outcomes by time. It is built in one pass; a query scans only operations near its period."""
 
     def __init__(self, events: Sequence[Event]) -> None:
         pending: dict[int | str, int] = {}
@@ -122,25 +122,27 @@ class ClientImpact:
                 self._ends.append(event.time)
                 self._types.append("info")
             else:
-                at = pending.pop(event.process)
-                self._ends[at], self._types[at] = event.time, event.type
+                index = pending.pop(event.process)
+                self._ends[index], self._types[index] = event.time, event.type
         durations = [end - begin for begin, end in zip(self._begins, self._ends, strict=True)]
         self._longest_ns = max(durations, default=0)
-        usual_ns = median([took for took, kind in zip(durations, self._types, strict=True) if kind == "ok"] or [0])
-        self._slow_ns = _SLOW * usual_ns
+        median_ns = median(
+            [duration for duration, kind in zip(durations, self._types, strict=True) if kind == "ok"] or [0]
+        )
+        self._slow_ns = _SLOW_FACTOR * median_ns
 
     def has_answer_around(self, begin_ns: int, end_ns: int | None) -> bool:
         """Return whether a client got an answer in that period, or shortly before or after it."""
-        first = bisect_left(self._answers, begin_ns - _AROUND_NS)
-        return first < len(self._answers) and (end_ns is None or self._answers[first] <= end_ns + _AROUND_NS)
+        first = bisect_left(self._answers, begin_ns - _ANSWER_MARGIN_NS)
+        return first < len(self._answers) and (end_ns is None or self._answers[first] <= end_ns + _ANSWER_MARGIN_NS)
 
-    def between(self, begin_ns: int, end_ns: int) -> dict[str, int]:
-        """Return how the operations ended that were running at any time in that period, and how many were slow."""
+    def count_outcomes(self, begin_ns: int, end_ns: int) -> dict[str, int]:
+        """Count the operations that overlap the period, by outcome, and how many of them were slow."""
         counts = {"ok": 0, "fail": 0, "info": 0, "slow": 0}
         first = bisect_left(self._begins, begin_ns - self._longest_ns)
-        for at in range(first, bisect_right(self._begins, end_ns)):
-            if self._ends[at] >= begin_ns:
-                kind = self._types[at]
+        for index in range(first, bisect_right(self._begins, end_ns)):
+            if self._ends[index] >= begin_ns:
+                kind = self._types[index]
                 counts[kind] += 1
-                counts["slow"] += kind == "ok" and self._ends[at] - self._begins[at] > self._slow_ns
+                counts["slow"] += kind == "ok" and self._ends[index] - self._begins[index] > self._slow_ns
         return counts

@@ -63,14 +63,14 @@ def _perfect_ring(cycle: Sequence[Node]) -> Grudge:
 def _stochastic_ring(nodes: Sequence[Node], random: Random) -> Grudge:
     majority = len(nodes) // 2 + 1
     heard: dict[Node, set[Node]] = {node: {node} for node in nodes}
-    while (poorest := min(heard, key=lambda node: len(heard[node]))) and len(heard[poorest]) < majority:
-        candidates = [node for node in nodes if node not in heard[poorest]]
-        fewest = min(len(heard[node]) for node in candidates)
-        friend = random.choice([node for node in candidates if len(heard[node]) == fewest])
-        heard[poorest].add(friend)
-        heard[friend].add(poorest)
-    everyone = frozenset(nodes)
-    return {node: everyone - friends for node, friends in heard.items() if everyone - friends}
+    while (least_connected := min(heard, key=lambda node: len(heard[node]))) and len(heard[least_connected]) < majority:
+        candidates = [node for node in nodes if node not in heard[least_connected]]
+        min_degree = min(len(heard[node]) for node in candidates)
+        peer = random.choice([node for node in candidates if len(heard[node]) == min_degree])
+        heard[least_connected].add(peer)
+        heard[peer].add(least_connected)
+    all_nodes = frozenset(nodes)
+    return {node: all_nodes - peers for node, peers in heard.items() if all_nodes - peers}
 
 
 def one_way(components: Components) -> Grudge:
@@ -79,66 +79,66 @@ def one_way(components: Components) -> Grudge:
     return {node: frozenset(mute) for node in others if mute}
 
 
-def _one(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _isolate_random_node(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     return complete_grudge(split_one(nodes, random.choice(nodes)))
 
 
-def _halves(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _split_in_halves(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     return complete_grudge(bisect(random.sample(nodes, len(nodes))))
 
 
-def _minority_third(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _split_off_third(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     shuffled = random.sample(nodes, len(nodes))
     third = max(1, (len(nodes) - 1) // 3)
     return complete_grudge((shuffled[:third], shuffled[third:]))
 
 
-def _bridge(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    """Return a bridge whose middle is not a leader: one there would still reach everybody, and nobody would notice."""
-    return bridge(_leaders_first(nodes, leaders, random))
+def _bridge_via_follower(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a bridge whose middle node is not a leader. A leader there would reach all nodes, with no effect."""
+    return bridge(_shuffle_leaders_first(nodes, leaders, random))
 
 
-def _ring(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _build_ring(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     return majorities_ring(nodes, random)
 
 
-def _leader(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _isolate_leaders(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     alone = list(leaders) or [random.choice(nodes)]
     return complete_grudge([*([node] for node in alone), [node for node in nodes if node not in alone]])
 
 
-def _one_way(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+def _mute_random_node(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     return one_way(split_one(nodes, random.choice(nodes)))
 
 
-def _deaf_leader(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    """Return the grudge in which a leader hears nobody, and is heard by all: they keep following it."""
+def _deafen_leader(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge in which a leader receives nothing but can still send, so the others keep following it."""
     deaf = [*leaders, random.choice(nodes)][0]
     return {deaf: frozenset(nodes) - {deaf}} if len(nodes) > 1 else {}
 
 
-def _around_leader(nodes: Sequence[Node], leaders: Sequence[Node], random: Random, size: int) -> Grudge:
+def _split_around_leaders(nodes: Sequence[Node], leaders: Sequence[Node], random: Random, size: int) -> Grudge:
     """Return the grudge that puts the leaders into a component of that size."""
-    ranked = _leaders_first(nodes, leaders, random)
+    ranked = _shuffle_leaders_first(nodes, leaders, random)
     return complete_grudge((ranked[:size], ranked[size:]))
 
 
-def _leaders_first(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Sequence[Node]:
+def _shuffle_leaders_first(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Sequence[Node]:
     """Return the leaders, then all others in a random order."""
     others = [node for node in nodes if node not in leaders]
     return [*leaders, *random.sample(others, len(others))]
 
 
-def _minority(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    return _around_leader(nodes, leaders, random, max(1, (len(nodes) - 1) // 2))
+def _put_leader_in_minority(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    return _split_around_leaders(nodes, leaders, random, max(1, (len(nodes) - 1) // 2))
 
 
-def _majority(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    return _around_leader(nodes, leaders, random, len(nodes) // 2 + 1)
+def _put_leader_in_majority(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    return _split_around_leaders(nodes, leaders, random, len(nodes) // 2 + 1)
 
 
-def _one_link(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    """Return the grudge that cuts a single link, in both directions: one of a leader, since others may be unused."""
+def _cut_one_link(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge that cuts one link in both directions. It prefers a leader's link, since others may be idle."""
     if len(nodes) < 2:
         return {}
     left = random.choice(leaders or nodes)
@@ -150,32 +150,32 @@ def describe(grudge: Grudge) -> str:
     """Return the grudge in words, each link once: `n1 from n2, n3` if cut in both directions, else `n2 deaf to n1`."""
     mutual = {node: {peer for peer in sources if node in grudge.get(peer, ())} for node, sources in grudge.items()}
     deaf = {node: set(sources) - mutual[node] for node, sources in grudge.items()}
-    words: list[str] = []
+    parts: list[str] = []
     while any(mutual.values()):
         peers = set(max(sorted(mutual.items()), key=lambda item: len(item[1]))[1])
-        alike = sorted(node for node in mutual if mutual[node] == peers)
-        words.append(f"{', '.join(alike)} from {', '.join(sorted(peers))}")
-        for node in alike:
+        group = sorted(node for node in mutual if mutual[node] == peers)
+        parts.append(f"{', '.join(group)} from {', '.join(sorted(peers))}")
+        for node in group:
             mutual[node] = set()
         for peer in peers:
-            mutual[peer] -= set(alike)
+            mutual[peer] -= set(group)
     for unheard in sorted({tuple(sorted(sources)) for sources in deaf.values() if sources}):
-        alike = sorted(node for node in deaf if deaf[node] == set(unheard))
-        words.append(f"{', '.join(alike)} deaf to {', '.join(unheard)}")
-    return "; ".join(words)
+        group = sorted(node for node in deaf if deaf[node] == set(unheard))
+        parts.append(f"{', '.join(group)} deaf to {', '.join(unheard)}")
+    return "; ".join(parts)
 
 
 SHAPES: Mapping[str, Callable[[Sequence[Node], Sequence[Node], Random], Grudge]] = {
-    "one": _one,
-    "bisect": _halves,
-    "minority-third": _minority_third,
-    "bridge": _bridge,
-    "majorities-ring": _ring,
-    "leader": _leader,
-    "one-way": _one_way,
-    "deaf-leader": _deaf_leader,
-    "one-link": _one_link,
-    "leader-in-minority": _minority,
-    "leader-in-majority": _majority,
+    "one": _isolate_random_node,
+    "bisect": _split_in_halves,
+    "minority-third": _split_off_third,
+    "bridge": _bridge_via_follower,
+    "majorities-ring": _build_ring,
+    "leader": _isolate_leaders,
+    "one-way": _mute_random_node,
+    "deaf-leader": _deafen_leader,
+    "one-link": _cut_one_link,
+    "leader-in-minority": _put_leader_in_minority,
+    "leader-in-majority": _put_leader_in_majority,
 }
 """The shapes by name: each returns a grudge for (nodes, current leaders, randomness)."""

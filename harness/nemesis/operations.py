@@ -1,7 +1,8 @@
-"""The operations of the nemesis: has the controller carry them out, and writes them to the history.
+"""Executes the operations of the nemesis through the fault controller, and records them in the history.
 
-An operation is invoked when it is about to touch the cluster. Waiting for a target, or looking whether a fault may end,
-leaves no trace: a recorded schedule does neither, and must give the same history.
+An invocation is recorded only when the operation is about to change the cluster. Waiting for a target and checking
+whether a fault may end are not recorded, because the replay of a schedule does neither and must produce the same
+history.
 """
 
 from __future__ import annotations
@@ -23,27 +24,27 @@ from splitbrain.harness.nemesis.record import (
     Continued,
     FaultOutcome,
     Skipped,
-    request_in,
-    start_of,
-    stop_of,
+    extract_request,
+    start_operation,
+    stop_operation,
 )
 from splitbrain.harness.nemesis.targets import Trigger
 
 _POLL_S = 0.1
-_LINGER_S = 10.0
-"""How long a fault of a schedule waits for what is left of the one before it."""
+_PENDING_UNDO_TIMEOUT_S = 10.0
+"""How long a scheduled fault waits for the previous fault of its type to be fully undone."""
 
 
 class Nemesis:
-    """A fault that could not be applied or undone completes with an error."""
+    """Executes nemesis operations. An operation completes with an error if its fault cannot be applied or undone."""
 
     def __init__(self, runtime: Runtime, controller: FaultController, record: Callable[[Event], None]) -> None:
         self._runtime = runtime
         self._controller = controller
         self._record = record
         self._is_closed = False
-        self._lingering: dict[str, Continued] = {}
-        """The faults that were lifted, but are not gone until the cluster has done its part."""
+        self._pending_undos: dict[str, Continued] = {}
+        """Faults that were lifted, but whose effect remains until the cluster completes the undo."""
 
     async def handle(self, planned: Event) -> Completion:
         """Carry out an operation of a generator."""
@@ -52,9 +53,9 @@ class Nemesis:
                 self._record(planned)
             return Completion("info")
         name = planned.f.partition("-")[2]
-        if planned.f == stop_of(name):
+        if planned.f == stop_operation(name):
             return await self.stop(name, planned.value == ONLY_IF_PROVED)
-        return await self.start(name, request_in(planned), planned.value.get(RESOLVED))
+        return await self.start(name, extract_request(planned), planned.value.get(RESOLVED))
 
     async def start(
         self,
@@ -63,10 +64,13 @@ class Nemesis:
         resolved: Mapping[str, object] | None = None,
         trigger: Trigger | None = None,
     ) -> Completion:
-        """Begin a fault: as it was `resolved` in another run, or else as it is `asked`."""
-        if name in self._lingering and (remains := await self.settle(_LINGER_S)):
+        """Start a fault. Repeat the injection `resolved` if there is one; otherwise resolve the request `asked`."""
+        if name in self._pending_undos and (remains := await self.settle(_PENDING_UNDO_TIMEOUT_S)):
             return Completion("info", value=Skipped(asked, remains))
-        fault, recorded = FAULTS[name].requested(asked), None if resolved is None else FAULTS[name].recorded(resolved)
+        fault, recorded = (
+            FAULTS[name].from_request(asked),
+            None if resolved is None else FAULTS[name].decode_injection(resolved),
+        )
 
         async def begin(announce: Announce) -> FaultOutcome:
             outcome = await self._controller.begin(fault, recorded, announce, trigger)
@@ -74,43 +78,47 @@ class Nemesis:
                 announce()  # if it could not be repeated, the history says why
             return replace(outcome, asked=asked)
 
-        return await self._operate(start_of(name), asked, begin)
+        return await self._run_operation(start_operation(name), asked, begin)
 
     async def stop(self, name: str, only_if_proved: bool = False) -> Completion:
-        """End a fault. If that needs the cluster, it goes on in the background."""
-        if name in self._lingering:
-            return Completion("info", value=self._lingering[name])
+        """Stop a fault. If the cluster has to complete the undo, a background task waits for it."""
+        if name in self._pending_undos:
+            return Completion("info", value=self._pending_undos[name])
         completion = await self._end(name, only_if_proved)
-        if lifted := _lifted(completion):
-            self._lingering[name] = lifted
-            self._runtime.spawn(self._see_off(name))
+        if lifted := _lifted_outcome(completion):
+            self._pending_undos[name] = lifted
+            self._runtime.spawn(self._finish_undo(name))
         return completion
 
     async def settle(self, limit_s: float) -> str | None:
-        """Wait until all faults that were lifted are gone. Return None, or what is left of one after that time."""
+        """Wait up to `limit_s` for all lifted faults to be fully undone. Describe one that remains, or return None."""
         deadline_ns = self._runtime.now_ns() + int(limit_s * 1e9)
-        while self._lingering and self._runtime.now_ns() < deadline_ns:
+        while self._pending_undos and self._runtime.now_ns() < deadline_ns:
             await self._runtime.sleep(_POLL_S)
-        return next((f"{name} is {left.reason}" for name, left in self._lingering.items()), None)
+        return next((f"{name} is {outcome.reason}" for name, outcome in self._pending_undos.items()), None)
 
     def close(self) -> None:
-        """Begin no further operation, whoever asks for it: the cluster is about to be torn down."""
+        """Skip all further operations, because the cluster is about to be torn down."""
         self._is_closed = True
 
-    async def _see_off(self, name: str) -> None:
+    async def _finish_undo(self, name: str) -> None:
+        """Keep trying to end a lifted fault until its effect is gone."""
         await self._runtime.sleep(_POLL_S)
-        while lifted := _lifted(await self._end(name)):
-            self._lingering[name] = lifted
+        while lifted := _lifted_outcome(await self._end(name)):
+            self._pending_undos[name] = lifted
             await self._runtime.sleep(_POLL_S)
-        del self._lingering[name]
+        del self._pending_undos[name]
 
     async def _end(self, name: str, only_if_proved: bool = False) -> Completion:
         def end(announce: Announce) -> Awaitable[FaultOutcome]:
             return self._controller.end(name, announce, only_if_proved=only_if_proved)
 
-        return await self._operate(stop_of(name), None, end)
+        return await self._run_operation(stop_operation(name), None, end)
 
-    async def _operate(self, f: str, value: object, act: Callable[[Announce], Awaitable[FaultOutcome]]) -> Completion:
+    async def _run_operation(
+        self, f: str, value: object, action: Callable[[Announce], Awaitable[FaultOutcome]]
+    ) -> Completion:
+        """Run `action`, and record an invocation and a completion if it announces itself or fails."""
         if self._is_closed:
             return Completion("info", value=Skipped(reason="the run is over"))
         event, is_invoked = Event(type="info", process=NEMESIS, f=f, value=value), False
@@ -122,7 +130,7 @@ class Nemesis:
                 self._record(replace(event, time=self._runtime.now_ns()))
 
         try:
-            completion = Completion("info", value=await act(invoke))
+            completion = Completion("info", value=await action(invoke))
         except EnvironmentFailure as failure:
             invoke()
             completion = Completion("info", error=str(failure))
@@ -133,6 +141,7 @@ class Nemesis:
         return completion
 
 
-def _lifted(completion: Completion) -> Continued | None:
+def _lifted_outcome(completion: Completion) -> Continued | None:
+    """Return the outcome of a stop operation if the fault was only lifted, else None."""
     outcome = completion.value
     return outcome if isinstance(outcome, Continued) and outcome.lifted else None

@@ -1,7 +1,7 @@
-"""Random schedules: when faults begin and end.
+"""Random schedules: generators that decide when faults start and stop.
 
-Each kind has its own pace, and the nemesis does one thing at a time. Not responsible for what a fault does, or for
-carrying it out (`nemesis.operations`).
+Each type of fault has its own pace, and the nemesis performs one operation at a time. `nemesis.operations` executes the
+operations.
 """
 
 from __future__ import annotations
@@ -33,21 +33,22 @@ from splitbrain.harness.nemesis.record import (
     Continued,
     Skipped,
     is_proved,
-    outcome_of,
-    start_of,
-    stop_of,
+    parse_outcome,
+    start_operation,
+    stop_operation,
 )
 from splitbrain.harness.nemesis.specs import RecurringFault
-from splitbrain.harness.nemesis.targets import LEADER_WORDS
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 
-PATIENCE_S: Final = 10.0
-"""How much longer a fault without evidence may last, while other faults end and a leader is elected."""
+MAX_EXTENSION_S: Final = 10.0
+"""How much longer a fault without evidence may stay active, giving other faults time to end and a leader to be elected.
+"""
 
 _RETRY_NS = 500_000_000
-"""How soon to try again to end such a fault."""
+"""The delay between attempts to end a fault without evidence."""
 
 _CLOSING_S = 0.1
-"""How long a fault at the end of a run lasts: nodes notice it, and have not elected a leader yet."""
+"""How long a closing fault lasts: long enough for nodes to notice it, too short for them to elect a leader."""
 
 _QUIET_S = 2.0
 """No fault begins in the last seconds of a run, since clients would hardly notice it."""
@@ -58,56 +59,58 @@ class Deadlines(Struct, frozen=True):
 
     last_begin_ns: int
     end_ns: int
-    patience_ns: int
+    extension_ns: int
 
     @property
     def overtime_end_ns(self) -> int:
-        """Until when a run waits for kinds that have not come: one unproved fault can hold them up for its patience."""
-        return self.end_ns + min(2 * self.patience_ns, int(PATIENCE_S * 1e9))
+        """The deadline for fault types that have not been injected yet, which an unproved fault may delay."""
+        return self.end_ns + min(2 * self.extension_ns, int(MAX_EXTENSION_S * 1e9))
 
     @staticmethod
-    def of(begin_ns: int, seconds: float) -> Deadlines:
+    def for_run(begin_ns: int, seconds: float) -> Deadlines:
         """Return the deadlines of a run of that length. In a short run they are closer together."""
-        quiet_s, patience_s = min(_QUIET_S, seconds / 10), min(PATIENCE_S, seconds / 2)
+        quiet_s, extension_s = min(_QUIET_S, seconds / 10), min(MAX_EXTENSION_S, seconds / 2)
         last_begin_ns = begin_ns + int((seconds - quiet_s) * 1e9)
-        return Deadlines(last_begin_ns, begin_ns + int(seconds * 1e9), int(patience_s * 1e9))
+        return Deadlines(last_begin_ns, begin_ns + int(seconds * 1e9), int(extension_s * 1e9))
 
 
 _NEVER_NS = 1 << 62
-ENDLESS: Final = Deadlines(_NEVER_NS, _NEVER_NS, int(PATIENCE_S * 1e9))
+ENDLESS: Final = Deadlines(_NEVER_NS, _NEVER_NS, int(MAX_EXTENSION_S * 1e9))
 
 
 # -- one kind of fault -------------------------------------------------------------------------------------------------
 
 
-def draw(fault: RecurringFault, random: Random) -> dict[str, str | float]:
-    """Return a request: the choices that the user made, and random ones, drawn by weight, for the rest."""
-    drawn = {question: _word(fault, question, words, random) for question, words in fault.fault.choices.items()}
-    return {**drawn, **fault.given}
+def random_request(fault: RecurringFault, random: Random) -> dict[str, str | float]:
+    """Return a request with the user's options, and a weighted random option for every other choice."""
+    chosen_options = {
+        choice: _choose_option(fault, choice, options, random) for choice, options in fault.fault.choices.items()
+    }
+    return {**chosen_options, **fault.given}
 
 
-def _word(fault: RecurringFault, question: str, words: Mapping[str, int], random: Random) -> str:
+def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int], random: Random) -> str:
     possible = {
-        word: weight
-        for word, weight in words.items()
-        if (question != "kind" or word in fault.kinds) and (fault.has_leader or word not in LEADER_WORDS)
+        option: weight
+        for option, weight in options.items()
+        if (choice != "kind" or option in fault.kinds) and (fault.has_leader or option not in LEADER_OPTIONS)
     }
     return random.choices(list(possible), list(possible.values()))[0]
 
 
 def _is_unproved(completion: Event) -> bool:
     """Return whether a fault was applied, but its evidence is incomplete."""
-    outcome = outcome_of(completion)
+    outcome = parse_outcome(completion)
     return isinstance(outcome, Begun) and not is_proved(outcome.evidence)
 
 
 class Cycle(Struct, frozen=True):
-    """One recurring kind of fault: in force for about `on_s`, then lifted for about `off_s`.
+    """The generator of one recurring fault: active for about `on_s`, then inactive for about `off_s`.
 
-    Each duration is drawn between 0.5 and 1.5 times that. It begins when the previous operation has completed, so a
-    partition that takes long to create still lasts as long.
+    Each duration is a random 0.5 to 1.5 times its mean. It is measured from the completion of the previous operation,
+    so a partition that is slow to create is not shortened.
 
-    A fault without evidence stays in force beyond its end until there is some, or the deadline has passed.
+    A fault without evidence stays active beyond its planned end, until there is evidence or `unproved_until_ns` passes.
     """
 
     fault: RecurringFault
@@ -118,17 +121,17 @@ class Cycle(Struct, frozen=True):
     """When the next operation is due; None while one is in progress."""
     unproved_until_ns: int | None = None
     has_begun: bool = False
-    run: Deadlines = ENDLESS
-    ended: int = 0
+    deadlines: Deadlines = ENDLESS
+    ended_count: int = 0
 
     @property
     def is_unproved(self) -> bool:
-        """Whether the fault is in force without evidence."""
+        """Whether the fault is active without evidence."""
         return self.unproved_until_ns is not None
 
-    def may_begin(self, time_ns: int) -> bool:
+    def can_begin(self, time_ns: int) -> bool:
         """Return whether there is time left for another fault. The first one may begin after the end of the run."""
-        last_begin_ns = self.run.last_begin_ns if self.has_begun else self.run.overtime_end_ns
+        last_begin_ns = self.deadlines.last_begin_ns if self.has_begun else self.deadlines.overtime_end_ns
         return self.next_ns is not None and max(self.next_ns, time_ns) < last_begin_ns
 
     def next(self, context: Context) -> tuple[Answer, Cycle]:
@@ -136,36 +139,43 @@ class Cycle(Struct, frozen=True):
             return PENDING, self
         if context.time_ns < self.next_ns:
             return Later(self.next_ns), self
-        return context.invocation(NEMESIS, *self._template(context)), replace(self, next_ns=None)
+        return context.invocation(NEMESIS, *self._next_template(context)), replace(self, next_ns=None)
 
-    def _template(self, context: Context) -> Template:
+    def _next_template(self, context: Context) -> Template:
         name = self.fault.fault.name
         if not self.is_on:
-            aim = self.fault.fault.at_followers if self.fault.alternates and self.ended % 2 == 0 else {}
-            return Template(start_of(name), value={**draw(self.fault, context.random), **aim, **self.fault.given})
-        is_patient = self.unproved_until_ns is not None and context.time_ns < self.unproved_until_ns
-        return Template(stop_of(name), value=ONLY_IF_PROVED if is_patient else None)
+            follower_options = (
+                self.fault.fault.follower_choices if self.fault.alternates and self.ended_count % 2 == 0 else {}
+            )
+            return Template(
+                start_operation(name),
+                value={**random_request(self.fault, context.random), **follower_options, **self.fault.given},
+            )
+        can_extend = self.unproved_until_ns is not None and context.time_ns < self.unproved_until_ns
+        return Template(stop_operation(name), value=ONLY_IF_PROVED if can_extend else None)
 
     def update(self, context: Context, event: Event) -> Cycle:
         # The nemesis is one thread: when it is free again, the operation that this cycle began is complete.
         if self.next_ns is not None or NEMESIS not in context.free:
             return self
-        outcome = outcome_of(event)
+        outcome = parse_outcome(event)
         if isinstance(outcome, Continued):
             return replace(self, next_ns=context.time_ns + _RETRY_NS)
         mean_s = self.off_s if self.is_on else self.on_s
         next_ns = context.time_ns + int((0.5 + context.random.random()) * mean_s * 1e9)
         if self.is_on:
-            return replace(self, is_on=False, next_ns=next_ns, unproved_until_ns=None, ended=self.ended + 1)
+            return replace(self, is_on=False, next_ns=next_ns, unproved_until_ns=None, ended_count=self.ended_count + 1)
         if isinstance(outcome, Skipped):  # try again when the fault would have ended
-            latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.run.end_ns)
+            latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.deadlines.end_ns)
             return replace(self, next_ns=min(next_ns, latest_ns))
-        next_ns = min(next_ns, max(context.time_ns, self.run.end_ns))
-        until_ns = min(next_ns + self.run.patience_ns, self.run.overtime_end_ns) if _is_unproved(event) else None
+        next_ns = min(next_ns, max(context.time_ns, self.deadlines.end_ns))
+        until_ns = (
+            min(next_ns + self.deadlines.extension_ns, self.deadlines.overtime_end_ns) if _is_unproved(event) else None
+        )
         return replace(self, is_on=True, next_ns=next_ns, unproved_until_ns=until_ns, has_begun=True)
 
 
-def _cycle(fault: RecurringFault) -> Cycle:
+def _build_cycle(fault: RecurringFault) -> Cycle:
     on_intervals, off_intervals = fault.fault.pace
     period = (on_intervals + off_intervals) * fault.rarity
     return Cycle(fault, fault.interval_s * on_intervals, fault.interval_s * (period - on_intervals))
@@ -175,41 +185,45 @@ def _cycle(fault: RecurringFault) -> Cycle:
 
 
 class Interleaved(Struct, frozen=True):
-    """The cycles of all kinds. The operation that has been due for longest comes first.
+    """Interleaves the cycles of all fault types, most overdue operation first.
 
-    The nemesis does one thing at a time, and may wait long for a leader. In random order, some faults would last far
-    too long, and some kinds would never occur. No fault begins while another is unproved, since one more fault would
-    only make evidence less likely.
+    The nemesis performs one operation at a time, and may wait a long time for a leader. In random order, some faults
+    would last far too long and some types would never occur. No fault starts while another is unproved, since an
+    additional fault would only make evidence less likely.
     """
 
     cycles: tuple[Cycle, ...]
     first_s: tuple[float, ...] = ()
-    """When each begins, counted from the first call of `next`; empty from then on."""
+    """The start time of each cycle, relative to the first call of `next`. Empty after that call."""
     limit_s: float | None = None
     """The length of the run, counted from the first call of `next`."""
     free_ns: int = 0
-    """When the next operation may come. No two come at the same instant, so that their times tell their order."""
+    """The earliest time of the next operation. No two operations share a timestamp, so their times determine their
+    order.
+    """
 
     def next(self, context: Context) -> Step | None:
         if not context.free:
             return PENDING, self
         if self.first_s:
-            return self._begun(context.time_ns).next(context)
+            return self._start_cycles(context.time_ns).next(context)
         if context.time_ns < self.free_ns:
             return Later(self.free_ns), self
         due = [cycle for cycle in self.cycles if cycle.is_on and cycle.next_ns is not None]
         if not any(cycle.is_unproved for cycle in self.cycles):
-            due += [cycle for cycle in self.cycles if not cycle.is_on and cycle.may_begin(context.time_ns)]
+            due += [cycle for cycle in self.cycles if not cycle.is_on and cycle.can_begin(context.time_ns)]
         if not due:
             return (PENDING, self) if any(cycle.next_ns is None for cycle in self.cycles) else None
         first = min(due, key=_due_ns)
-        answer, then = first.next(context)
-        return answer, replace(self, cycles=tuple(then if cycle is first else cycle for cycle in self.cycles))
+        answer, updated = first.next(context)
+        return answer, replace(self, cycles=tuple(updated if cycle is first else cycle for cycle in self.cycles))
 
-    def _begun(self, now_ns: int) -> Interleaved:
-        run = ENDLESS if self.limit_s is None else Deadlines.of(now_ns, self.limit_s)
+    def _start_cycles(self, now_ns: int) -> Interleaved:
+        deadlines = ENDLESS if self.limit_s is None else Deadlines.for_run(now_ns, self.limit_s)
         starts = (now_ns + int(seconds * 1e9) for seconds in self.first_s)
-        cycles = (replace(cycle, next_ns=at_ns, run=run) for cycle, at_ns in zip(self.cycles, starts, strict=True))
+        cycles = (
+            replace(cycle, next_ns=at_ns, deadlines=deadlines) for cycle, at_ns in zip(self.cycles, starts, strict=True)
+        )
         return Interleaved(tuple(cycles))
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -222,87 +236,95 @@ def _due_ns(cycle: Cycle) -> int:
     return cycle.next_ns
 
 
-def generator(faults: Sequence[RecurringFault], limit_s: float | None = None) -> Generator:
-    """Return the generator of all faults. Their first ones are spread over an interval.
+def fault_generator(faults: Sequence[RecurringFault], limit_s: float | None = None) -> Generator:
+    """Return the generator of all recurring faults. Their first injections are spread over one interval.
 
-    In a run of `limit_s` each kind comes first within the first half, and none again shortly before the end.
+    With `limit_s`, each type is first due in the first half of the run, and none is repeated shortly before the end.
     """
     share, half_s = 1 / (len(faults) + 1), math.inf if limit_s is None else limit_s / 2
     first_s = tuple(min(fault.interval_s, half_s) * share * (position + 1) for position, fault in enumerate(faults))
-    return Interleaved(tuple(map(_cycle, faults)), first_s, limit_s)
+    return Interleaved(tuple(map(_build_cycle, faults)), first_s, limit_s)
 
 
 class UntilProved(Struct, frozen=True):
-    """The generator for `seconds`, and then until there is evidence of every fault in force.
+    """Runs a generator for `seconds`, and then until there is evidence of every active fault.
 
-    Most faults show only while clients are at work. Kinds of faults that have not come yet are `missing`, and are
-    waited for as well, within the patience of the run.
+    Most faults produce evidence only while clients are running. The run is also extended, up to
+    `Deadlines.overtime_end_ns`, for the `missing` fault types, which have not been injected yet.
     """
 
     seconds: float
     generator: Generator
     missing: frozenset[str] = frozenset()
     unproved: frozenset[str] = frozenset()
-    run: Deadlines | None = None
+    deadlines: Deadlines | None = None
     needed_ns: int = 0
-    """Until when clients were needed for a fault."""
+    """The latest time at which clients were needed to prove a fault."""
 
     def next(self, context: Context) -> Step | None:
-        run = Deadlines.of(context.time_ns, self.seconds) if self.run is None else self.run
-        planned_ns = run.overtime_end_ns if self.missing else run.end_ns
+        deadlines = Deadlines.for_run(context.time_ns, self.seconds) if self.deadlines is None else self.deadlines
+        planned_ns = deadlines.overtime_end_ns if self.missing else deadlines.end_ns
         end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, planned_ns)
         if context.time_ns >= end_ns:
-            return overtime(end_ns - run.end_ns).next(context)
+            return overtime_generator(end_ns - deadlines.end_ns).next(context)
         if (step := self.generator.next(context)) is None:
             return None
         answer, generator = step
         if isinstance(answer, Later) and answer.time_ns > end_ns:
             answer = Later(end_ns)
-        return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, run, self.needed_ns)
+        return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, deadlines, self.needed_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
         generator = self.generator.update(context, event)
         needed_ns = context.time_ns + 1 if self.unproved else self.needed_ns
-        then = UntilProved(self.seconds, generator, self.missing, self.unproved, self.run, needed_ns)
-        return then._after(event, is_complete=NEMESIS in context.free) if event.process == NEMESIS else then
+        updated = UntilProved(self.seconds, generator, self.missing, self.unproved, self.deadlines, needed_ns)
+        return (
+            updated._update_for_nemesis(event, is_complete=NEMESIS in context.free)
+            if event.process == NEMESIS
+            else updated
+        )
 
-    def _after(self, event: Event, is_complete: bool) -> UntilProved:
+    def _update_for_nemesis(self, event: Event, is_complete: bool) -> UntilProved:
         """Return the generator after an operation of the nemesis. Until it completes, the fault counts as unproved."""
         name = event.f.partition("-")[2]
-        outcome = outcome_of(event) if is_complete else None
-        if event.f == start_of(name):
+        outcome = parse_outcome(event) if is_complete else None
+        if event.f == start_operation(name):
             is_unproved = not is_complete or _is_unproved(event)
-            has_come = is_complete and not isinstance(outcome, Skipped)
+            was_injected = is_complete and not isinstance(outcome, Skipped)
             return replace(
                 self,
                 unproved=self.unproved | {name} if is_unproved else self.unproved - {name},
-                missing=self.missing - {name} if has_come else self.missing,
+                missing=self.missing - {name} if was_injected else self.missing,
             )
         has_ended = is_complete and (not isinstance(outcome, Continued) or outcome.lifted)
         return replace(self, unproved=self.unproved - {name}) if has_ended else self
 
 
-def overtime(overtime_ns: int) -> Generator:
-    """Return the generator that notes how long clients have worked beyond the time limit, if at all, once they rest."""
+def overtime_generator(overtime_ns: int) -> Generator:
+    """Return a generator that waits for all threads and then records by how much the run exceeded its time limit, if at
+    all.
+    """
     return Synchronize(nemesis(operations([Template(OVERTIME, value=overtime_ns)] if overtime_ns else [])))
 
 
 def final_generator(faults: Sequence[RecurringFault]) -> Generator:
-    """Return the generator that ends each kind of fault once, last those that need a majority for it.
+    """Return a generator that stops each type of fault once. Faults that need a majority for their undo come last.
 
-    The order does not depend on who asked for the faults, so that a recorded schedule repeats its run.
+    The order does not depend on how the faults were requested, so that a recorded schedule reproduces its run.
     """
     kinds = [*FAULTS]
     in_order = sorted(faults, key=lambda fault: (fault.fault.needs_majority, kinds.index(fault.fault.name)))
-    return operations(Template(stop_of(fault.fault.name)) for fault in in_order)
+    return operations(Template(stop_operation(fault.fault.name)) for fault in in_order)
 
 
 def lasting_generator(faults: Sequence[RecurringFault], random: Random) -> Generator:
-    """Return the generator that begins each of the lasting faults."""
-    return operations([Template(start_of(fault.fault.name), value=draw(fault, random)) for fault in faults])
+    """Return a generator that starts each of the persistent faults."""
+    return operations(
+        [Template(start_operation(fault.fault.name), value=random_request(fault, random)) for fault in faults]
+    )
 
 
 def closing_generator(names: Sequence[str]) -> Generator:
-    """Return the generator of what these faults do once more at the end of a run, all at the same time."""
-    starts = operations(Template(start_of(name), value=FAULTS[name].closing) for name in names)
-    return phases(starts, After(_CLOSING_S, operations(Template(stop_of(name)) for name in names)))
+    """Return a generator that starts the `Fault.closing` requests of the named faults together, and then stops them."""
+    starts = operations(Template(start_operation(name), value=FAULTS[name].closing) for name in names)
+    return phases(starts, After(_CLOSING_S, operations(Template(stop_operation(name)) for name in names)))

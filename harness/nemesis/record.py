@@ -1,8 +1,8 @@
-"""Records of faults: what the nemesis writes to the history, and the faults that a history contains.
+"""The values that the nemesis writes to the history, and the code that reads faults back from a history.
 
-The nemesis begins a fault with an operation `start-NAME` and ends it with `stop-NAME`; each completes with one of the
-outcomes below. `recorded_faults` is the only place that puts them together again: verdicts, replays and campaigns all
-use it. The JSON is a file format: old histories must stay readable.
+The nemesis starts a fault with the operation `start-NAME` and ends it with `stop-NAME`; each completes with one of the
+outcomes below. Only `recorded_faults` pairs them up again: verdicts, replays and campaigns all use it. The JSON is a
+stored format, so old histories must stay readable.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Node
 
 Evidence = Mapping[str, object]
-"""What proves a fault: its measures, usually by node. Nodes without evidence are listed under `unseen`."""
+"""The measurements that prove a fault, usually by node. Nodes without evidence are listed under the key "unseen"."""
 
 RESOLVED: Final = "resolved"
 """The key in an invocation's value for the injection to repeat, instead of resolving the fault again."""
@@ -27,7 +27,7 @@ ONLY_IF_PROVED: Final = "only if seen"
 """The value of an operation that ends a fault only if there is evidence of it."""
 
 OVERTIME: Final = "overtime"
-"""An operation whose value says for how many nanoseconds clients have worked beyond the time limit."""
+"""The operation whose value is the number of nanoseconds for which clients ran after the time limit."""
 
 _UNSEEN: Final = "unseen"
 
@@ -35,13 +35,13 @@ STILL_SERVED_BY: Final = "still_served_by"
 """The key in evidence for the processes that a fault missed, and that listen on the port of their node."""
 
 
-def start_of(name: str) -> str:
-    """Return the operation that begins a fault."""
+def start_operation(name: str) -> str:
+    """Return the `f` of the operation that starts a fault."""
     return f"start-{name}"
 
 
-def stop_of(name: str) -> str:
-    """Return the operation that ends a fault."""
+def stop_operation(name: str) -> str:
+    """Return the `f` of the operation that stops a fault."""
     return f"stop-{name}"
 
 
@@ -49,10 +49,11 @@ def stop_of(name: str) -> str:
 
 
 class Begun(Struct, frozen=True):
-    """A fault was applied.
+    """The fault was applied.
 
-    `asked` is the request, `resolved` the injection that it became, `description` that in words. `evidence` is None if
-    there was none within a second; `believed_ms` is how long it took. Leaders and term are those just before.
+    `asked` is the request, `resolved` is the injection, and `description` describes the injection. `evidence` is None
+    if there was none within a second; `believed_ms` is the time that it took to prove the fault. `leaders` and `term`
+    were observed just before the injection.
     """
 
     asked: Mapping[str, object] = {}
@@ -67,10 +68,10 @@ class Begun(Struct, frozen=True):
 
 
 class Skipped(Struct, frozen=True):
-    """Nothing was done: the fault had no possible target, or was not in force when it was to end.
+    """The fault had no possible target, or was not active when it was to be stopped, or was attempted and failed.
 
-    Or it was tried in vain. Then `resolved` and `applied_ns` are as in `Begun`, since even that may have had an effect:
-    a leader that does not answer in time may still hand over.
+    After a failed attempt, `resolved` and `applied_ns` are set as in `Begun`, because the attempt may have had an
+    effect: a leader that does not answer in time may still transfer its leadership.
     """
 
     asked: Mapping[str, object] | UnsetType = UNSET
@@ -80,9 +81,9 @@ class Skipped(Struct, frozen=True):
 
 
 class Continued(Struct, frozen=True):
-    """A fault was to end but stays in force, because there is no evidence of it yet.
+    """The fault was to be stopped but stays active, because there is no evidence of it yet.
 
-    Or it was `lifted`, but until its effect is gone others have to end as well.
+    If `lifted` is set, it was undone, but its effect may persist until other faults have ended too.
     """
 
     reason: str = field(default="not seen yet", name="goes_on")
@@ -91,7 +92,7 @@ class Continued(Struct, frozen=True):
 
 
 class Ended(Struct, frozen=True):
-    """A fault was undone. `lost` is what had stopped working before that; leaders and term are those just before."""
+    """The fault was undone. `lost` describes any part that ended prematurely; `leaders` and `term` precede the undo."""
 
     undone: bool = True
     evidence: Evidence | None = None
@@ -102,7 +103,7 @@ class Ended(Struct, frozen=True):
 
 FaultOutcome = Begun | Skipped | Continued | Ended
 
-_BY_KEY: Mapping[str, type[FaultOutcome]] = {
+_OUTCOME_BY_KEY: Mapping[str, type[FaultOutcome]] = {
     "skipped": Skipped,
     "goes_on": Continued,
     "undone": Ended,
@@ -111,44 +112,44 @@ _BY_KEY: Mapping[str, type[FaultOutcome]] = {
 """The keys that identify the outcomes, in order of precedence."""
 
 
-def outcome_of(completion: Event) -> FaultOutcome | None:
+def parse_outcome(completion: Event) -> FaultOutcome | None:
     """Return the outcome of an operation of the nemesis; None if it failed, or if its value is unknown."""
     value = completion.value
     if isinstance(value, FaultOutcome):
         return value
     if completion.error is not UNSET or not isinstance(value, Mapping):
         return None
-    kind = next((kind for key, kind in _BY_KEY.items() if key in value), None)
+    kind = next((kind for key, kind in _OUTCOME_BY_KEY.items() if key in value), None)
     try:
         return None if kind is None else msgspec.convert(value, kind)
-    except msgspec.ValidationError:  # a history may come from anywhere
+    except msgspec.ValidationError:  # histories are untrusted input
         return None
 
 
 # -- evidence ----------------------------------------------------------------------------------------------------------
 
 
-def with_unseen(evidence: Evidence, nodes: Sequence[Node]) -> Evidence:
+def with_unproved_nodes(evidence: Evidence, nodes: Sequence[Node]) -> Evidence:
     """Return the evidence with a list of the nodes at which it is missing."""
     return {**evidence, _UNSEEN: nodes} if nodes else evidence
 
 
-def unseen(evidence: Evidence | None) -> tuple[str, ...]:
+def unproved_nodes(evidence: Evidence | None) -> tuple[str, ...]:
     """Return the nodes at which evidence is missing."""
     nodes = (evidence or {}).get(_UNSEEN)
     return tuple(map(str, nodes)) if isinstance(nodes, list | tuple) else ()
 
 
-def still_served(evidence: Evidence) -> str:
-    """Return which processes a fault has missed, as the beginning of a sentence; empty if none is known."""
+def describe_missed_processes(evidence: Evidence) -> str:
+    """Describe the processes that a fault missed, as a prefix for a message. Empty if none is known."""
     missed = evidence.get(STILL_SERVED_BY)
-    words = missed.items() if isinstance(missed, Mapping) else ()
-    return "".join(f"the port of {node} is still served by {listeners}; " for node, listeners in words)
+    entries = missed.items() if isinstance(missed, Mapping) else ()
+    return "".join(f"the port of {node} is still served by {listeners}; " for node, listeners in entries)
 
 
 def is_proved(evidence: Evidence | None) -> bool:
     """Return whether the evidence proves the fault at each of its nodes."""
-    return bool(evidence) and not unseen(evidence)
+    return bool(evidence) and not unproved_nodes(evidence)
 
 
 # -- faults ------------------------------------------------------------------------------------------------------------
@@ -177,17 +178,17 @@ class RecordedFault(Struct, frozen=True):
 
     @property
     def begun(self) -> Begun:
-        """What is known of its beginning: nothing if it could not be applied."""
+        """The outcome of the start operation; empty if the fault could not be applied."""
         return self.start.outcome if isinstance(self.start.outcome, Begun) else Begun()
 
     @property
     def ended(self) -> FaultOperation | None:
-        """The step that ended it; None if it is still in force."""
+        """The operation that ended the fault, or None if it is still active."""
         stop = self.stop
         return None if stop is None or stop.error is not None or isinstance(stop.outcome, Continued) else stop
 
     @property
-    def not_undone(self) -> str | None:
+    def undo_error(self) -> str | None:
         """The error of the last attempt to end it; None if that succeeded, or if there was none."""
         return None if self.stop is None else self.stop.error
 
@@ -195,40 +196,40 @@ class RecordedFault(Struct, frozen=True):
 def recorded_faults(events: Iterable[Event]) -> list[RecordedFault]:
     """Return the faults in a history, in the order in which they began, without those that were skipped."""
     faults: list[RecordedFault] = []
-    in_force: dict[str, int] = {}
-    for invocation, completion in _operations(events):
+    active: dict[str, int] = {}
+    for invocation, completion in _pair_operations(events):
         name = invocation.f.partition("-")[2]
-        step = _step(invocation, completion)
-        if invocation.f == start_of(name) and not isinstance(step.outcome, Skipped):
-            in_force[name] = len(faults)
-            faults.append(RecordedFault(name, request_in(invocation), step))
-        elif invocation.f == stop_of(name) and name in in_force:
-            fault = faults[in_force[name]]
-            is_lifted = isinstance(step.outcome, Continued) and step.outcome.lifted
-            lifted_ns = step.invoked_ns if is_lifted and fault.lifted_ns is None else fault.lifted_ns
-            fault = faults[in_force[name]] = replace(fault, stop=step, lifted_ns=lifted_ns)
+        operation = _build_operation(invocation, completion)
+        if invocation.f == start_operation(name) and not isinstance(operation.outcome, Skipped):
+            active[name] = len(faults)
+            faults.append(RecordedFault(name, extract_request(invocation), operation))
+        elif invocation.f == stop_operation(name) and name in active:
+            fault = faults[active[name]]
+            is_lifted = isinstance(operation.outcome, Continued) and operation.outcome.lifted
+            lifted_ns = operation.invoked_ns if is_lifted and fault.lifted_ns is None else fault.lifted_ns
+            fault = faults[active[name]] = replace(fault, stop=operation, lifted_ns=lifted_ns)
             if fault.ended is not None:
-                del in_force[name]
+                del active[name]
     return faults
 
 
-def tried_in_vain(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
+def find_failed_attempts(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
     """Return the name and the outcome of each fault that was skipped only after an attempt."""
     return [
         (invocation.f.partition("-")[2], outcome)
-        for invocation, completion in _operations(events)
-        if isinstance(outcome := outcome_of(completion), Skipped) and outcome.resolved is not UNSET
+        for invocation, completion in _pair_operations(events)
+        if isinstance(outcome := parse_outcome(completion), Skipped) and outcome.resolved is not UNSET
     ]
 
 
-def request_in(invocation: Event) -> dict[str, object]:
-    """Return what the operation that begins a fault requests."""
+def extract_request(invocation: Event) -> dict[str, object]:
+    """Return the request in the invocation of a start operation, without any recorded injection."""
     value = invocation.value if isinstance(invocation.value, Mapping) else {}
-    return {question: answer for question, answer in value.items() if question != RESOLVED}
+    return {key: option for key, option in value.items() if key != RESOLVED}
 
 
-def _operations(events: Iterable[Event]) -> Iterable[tuple[Event, Event]]:
-    """Return the invocations of the nemesis with their completions. Those of the same operation alternate."""
+def _pair_operations(events: Iterable[Event]) -> Iterable[tuple[Event, Event]]:
+    """Pair each invocation of the nemesis with its completion. For each `f`, the two alternate."""
     pairs: list[list[Event]] = []
     invoked: dict[str, list[Event]] = {}
     for event in events:
@@ -241,6 +242,6 @@ def _operations(events: Iterable[Event]) -> Iterable[tuple[Event, Event]]:
     return [(pair[0], pair[1]) for pair in pairs if pair[1:]]
 
 
-def _step(invocation: Event, completion: Event) -> FaultOperation:
+def _build_operation(invocation: Event, completion: Event) -> FaultOperation:
     error = completion.error if isinstance(completion.error, str) else None
-    return FaultOperation(invocation.time, completion.time, outcome_of(completion), error)
+    return FaultOperation(invocation.time, completion.time, parse_outcome(completion), error)

@@ -1,6 +1,6 @@
 """The `--nemesis` option: a list such as `partition:majorities-ring,clock:offset=2s,kill:leader:interval=20`.
 
-Responsible for reading and writing such lists, and for what an environment can do of them.
+This module parses and formats such lists, and selects the faults that an environment supports.
 """
 
 from __future__ import annotations
@@ -15,23 +15,24 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.parameters import plain
-from splitbrain.harness.nemesis.targets import LEADER_WORDS
+from splitbrain.harness.nemesis.parameters import format_number
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 
 ALL = "all"
 NONE = "none"
 _INTERVAL = "interval"
 _LASTING = "lasting"
-_CROWD = 4
-"""With more kinds of faults than this at their full pace, a cluster would have no time to work."""
+_MAX_FULL_RATE_FAULTS = 4
+"""With more fault types than this at their full rate, a cluster would have no time to make progress."""
 
 
 class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One kind of fault of a test. `given` has the user's answers; all other questions are drawn for each fault.
+    """One type of fault in a test. `given` holds the user's options; the others are chosen at random for each
+    injection.
 
-    `interval_s` is the average time from one to the next. `named` is False for faults that came with `all`, which may
-    be skipped where they are not possible. One that is `lasting` comes once, at the end of the run, and all others are
-    healed while it is in force.
+    `interval_s` is the mean time between injections. `named` is False for faults selected by `all`, which are skipped
+    where they are not possible. A `lasting` (persistent) fault is injected once, at the end of the run, and stays
+    active while all others are healed.
     """
 
     name: str
@@ -42,15 +43,15 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def needs_own_disk(self) -> bool:
-        """Whether it may fill a disk, so that each node needs one of its own."""
+        """Whether the fault may fill a disk, so that each node needs a separate one."""
         return FAULTS[self.name].needs_own_disk(self.given)
 
 
 class RecurringFault(msgspec.Struct, frozen=True):
-    """A kind of fault that comes again and again, as it is possible in one environment.
+    """A type of fault that is injected repeatedly, restricted to what one environment supports.
 
-    `kinds` are those of its kinds that are possible. With a `rarity` of 2 it takes twice as long as usual from one to
-    the next, while each lasts as long as ever.
+    `kinds` are the supported kinds. A `rarity` of 2 doubles the time between injections without changing their
+    duration.
     """
 
     fault: type[Fault]
@@ -59,11 +60,14 @@ class RecurringFault(msgspec.Struct, frozen=True):
     rarity: float = 1.0
     kinds: tuple[str, ...] = ()
     has_leader: bool = True
-    """Whether nodes report a leader at which it can be aimed."""
+    """Whether the system reports a leader that the fault can target."""
     is_lasting: bool = False
-    """Whether it comes only at the end of a run, when the cluster has to serve every register in spite of it."""
+    """Whether the fault is injected only at the end of the run, when the cluster must serve every register despite it.
+    """
     alternates: bool = False
-    """Whether the first and every other one is `Fault.at_followers`. A short run has too few to leave it to chance."""
+    """Whether every other injection, starting with the first, uses `Fault.follower_choices`. A short run has too few
+    injections to leave this to chance.
+    """
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
@@ -74,7 +78,7 @@ def parse_nemesis(text: str, interval_s: float) -> tuple[NemesisSpec, ...]:
     specs: list[NemesisSpec] = []
     problems: list[str] = []
     items = [item.strip() for item in text.split(",")]
-    if not any(items):  # such as an unset variable of a shell: a test without faults must be asked for
+    if not any(items):  # probably an unset shell variable: a test without faults must be explicit
         raise UsageError(f"--nemesis {text!r}: no fault; choose from {', '.join(FAULTS)}, {ALL}, {NONE}")
     for item in items:
         try:
@@ -101,15 +105,15 @@ def _parse_item(item: str, interval_s: float) -> list[NemesisSpec]:
         raise UsageError(f"--nemesis {name}: unknown fault; choose from {', '.join(FAULTS)}, {ALL}, {NONE}")
     lasting = _LASTING in words
     try:
-        given = _parse_words(FAULTS[name], [word for word in words if word != _LASTING])
+        options = _parse_options(FAULTS[name], [word for word in words if word != _LASTING])
     except ValueError as error:
         raise UsageError(f"--nemesis {item}: {error}") from error
-    interval = given.pop(_INTERVAL, interval_s)
+    interval = options.pop(_INTERVAL, interval_s)
     assert isinstance(interval, float | int)
-    if lasting and not FAULTS[name].is_bearable(given):
+    if lasting and not FAULTS[name].is_tolerable(options):
         examples = "such as kill:leader, pause:minority or packets:delay=50ms"
         raise UsageError(f"--nemesis {item}: only faults that any cluster must tolerate can be {_LASTING}, {examples}")
-    return [NemesisSpec(name, given, float(interval), lasting=lasting)]
+    return [NemesisSpec(name, options, float(interval), lasting=lasting)]
 
 
 def _parse_all(words: Sequence[str], interval_s: float) -> list[NemesisSpec]:
@@ -120,39 +124,39 @@ def _parse_all(words: Sequence[str], interval_s: float) -> list[NemesisSpec]:
     return [NemesisSpec(fault, {}, interval_s, named=False) for fault in FAULTS]
 
 
-def _parse_words(fault: type[Fault], words: Sequence[str]) -> dict[str, str | float]:
-    """Return the answers in the words of an item. A parameter of one kind selects that kind, unless one is given."""
-    given: dict[str, str | float] = {}
+def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | float]:
+    """Parse the options of one list item. A parameter of one kind selects that kind, unless a kind is specified."""
+    options: dict[str, str | float] = {}
     for word in words:
-        question, answer = _parse_word(fault, word)
-        if question in given:
-            raise ValueError(f"duplicate {question}")
-        given[question] = answer
-    if implied := _implied_kind(fault, given):
-        given.setdefault("kind", implied)
-    if conflict := fault.conflict(given):
+        key, value = _parse_option(fault, word)
+        if key in options:
+            raise ValueError(f"duplicate {key}")
+        options[key] = value
+    if implied := _implied_kind(fault, options):
+        options.setdefault("kind", implied)
+    if conflict := fault.find_conflict(options):
         raise ValueError(conflict)
-    return given
+    return options
 
 
-def _implied_kind(fault: type[Fault], given: Mapping[str, object]) -> str | None:
+def _implied_kind(fault: type[Fault], options: Mapping[str, object]) -> str | None:
     """Return the kind that the first parameter selects; None if none does."""
-    return next((fault.kind_of[question] for question in given if question in fault.kind_of), None)
+    return next((fault.kind_by_parameter[key] for key in options if key in fault.kind_by_parameter), None)
 
 
-def _parse_word(fault: type[Fault], word: str) -> tuple[str, str | float]:
-    """Return the question that a word answers, and the answer."""
+def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
+    """Parse one option, `WORD` or `NAME=NUMBER`. Return the name of its choice or parameter, and its value."""
     name, separator, text = word.partition("=")
     if not separator:
-        question = next((question for question, words in fault.choices.items() if word in words), None)
-        if question is None:
-            raise ValueError(f"unknown option {word}; {_usage(fault)}")
-        return question, word
+        choice = next((choice for choice, options in fault.choices.items() if word in options), None)
+        if choice is None:
+            raise ValueError(f"unknown option {word}; {_format_usage(fault)}")
+        return choice, word
     if name == _INTERVAL:
         return name, _parse_interval(text)
     if name not in fault.parameters:
-        raise ValueError(f"unknown parameter {name}; {_usage(fault)}")
-    return name, fault.parameters[name].read(text)
+        raise ValueError(f"unknown parameter {name}; {_format_usage(fault)}")
+    return name, fault.parameters[name].parse(text)
 
 
 def _parse_interval(text: str) -> float:
@@ -165,8 +169,8 @@ def _parse_interval(text: str) -> float:
     return seconds
 
 
-def _usage(fault: type[Fault]) -> str:
-    words = [f"{question} {'|'.join(words)}" for question, words in fault.choices.items()]
+def _format_usage(fault: type[Fault]) -> str:
+    words = [f"{choice} {'|'.join(words)}" for choice, words in fault.choices.items()]
     numbers = [f"{name}={parameter.example}" for name, parameter in fault.parameters.items()]
     return f"{fault.name} takes {', '.join([*words, *numbers, 'interval=SECONDS'])}"
 
@@ -177,32 +181,32 @@ def _usage(fault: type[Fault]) -> str:
 def format_nemesis(specs: Sequence[NemesisSpec]) -> str:
     """Return the list that `parse_nemesis` reads back."""
     if specs and not any(spec.named for spec in specs):
-        return f"{ALL}:{_INTERVAL}={plain(specs[0].interval_s)}"
+        return f"{ALL}:{_INTERVAL}={format_number(specs[0].interval_s)}"
     return ",".join(map(_format_spec, specs)) or NONE
 
 
 def _format_spec(spec: NemesisSpec) -> str:
     lasting = f":{_LASTING}" if spec.lasting else ""
-    implied = _implied_kind(FAULTS[spec.name], spec.given)  # the parameter says it already
-    given = {question: answer for question, answer in spec.given.items() if (question, answer) != ("kind", implied)}
-    return f"{format_fault(spec.name, given)}{lasting}:{_INTERVAL}={plain(spec.interval_s)}"
+    implied = _implied_kind(FAULTS[spec.name], spec.given)  # redundant next to its parameter
+    options = {key: value for key, value in spec.given.items() if (key, value) != ("kind", implied)}
+    return f"{format_fault(spec.name, options)}{lasting}:{_INTERVAL}={format_number(spec.interval_s)}"
 
 
-def format_fault(name: str, answers: Mapping[str, object]) -> str:
+def format_fault(name: str, request: Mapping[str, object]) -> str:
     """Return an item of a list: `clock:offset:leader:offset=2000ms`."""
     parameters = FAULTS[name].parameters
     words = [
-        f"{question}={parameters[question].write(answer)}" if isinstance(answer, int | float) else str(answer)
-        for question, answer in answers.items()
-        if isinstance(answer, str) or question in parameters
+        f"{key}={parameters[key].format(value)}" if isinstance(value, int | float) else str(value)
+        for key, value in request.items()
+        if isinstance(value, str) or key in parameters
     ]
     return ":".join([name, *words])
 
 
-# -- where it runs -----------------------------------------------------------------------------------------------------
+# -- support in an environment -----------------------------------------------------------------------------------------
 
 
-def possible(
+def select_possible_faults(
     specs: Sequence[NemesisSpec],
     capabilities: Collection[Capability],
     environment: str,
@@ -210,10 +214,10 @@ def possible(
     obstacles: Mapping[Capability, str] = MappingProxyType({}),
     has_trace: bool = True,
 ) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
-    """Return the faults that are possible in an environment, and those that are skipped, with the reason.
+    """Return the faults that an environment supports, and the reason for each skipped fault or kind.
 
-    A fault is narrowed to the kinds that are possible. `obstacles` says why some capabilities are of no use. Raises
-    `UsageError` if the user named one that is not possible.
+    Each fault is restricted to its supported kinds. `obstacles` gives the reason why a capability cannot be used.
+    Raises `UsageError` if the user named a fault that is not possible.
     """
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}
@@ -223,7 +227,7 @@ def possible(
             if spec.named:
                 raise UsageError(f"--nemesis {spec.name}: not possible: {skipped[spec.name]}")
             continue
-        needed = _needed(spec)
+        needed = _required_capabilities(spec)
         lacking = {
             kind: obstacles.get(capability, f"{environment} lacks {capability} here")
             for kind, capability in needed.items()
@@ -233,12 +237,16 @@ def possible(
         if lacking and spec.named and (not kinds or "kind" in spec.given):
             (reason, *_) = lacking.values()
             raise UsageError(f"--nemesis {_format_spec(spec)}: not possible: {reason}")
-        if not has_leader and (words := LEADER_WORDS.intersection(map(str, spec.given.values()))):
-            raise UsageError(f"--nemesis {_format_spec(spec)}: not possible: nobody reports a {min(words)}")
-        skipped |= {_label(spec.name, kind): reason for kind, reason in lacking.items()}
+        if not has_leader and (words := LEADER_OPTIONS.intersection(map(str, spec.given.values()))):
+            raise UsageError(f"--nemesis {_format_spec(spec)}: not possible: the system reports no {min(words)}")
+        skipped |= {_format_label(spec.name, kind): reason for kind, reason in lacking.items()}
         if kinds:
-            # Of many kinds each comes less often, or there would be nothing left to see.
-            rarity = 1.0 if spec.named else max(1.0, sum(not kind.is_triggered for kind in FAULTS.values()) / _CROWD)
+            # With `all`, each fault is injected less often, or the cluster would never make progress.
+            rarity = (
+                1.0
+                if spec.named
+                else max(1.0, sum(not kind.is_triggered for kind in FAULTS.values()) / _MAX_FULL_RATE_FAULTS)
+            )
             fault = RecurringFault(
                 FAULTS[spec.name], spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )
@@ -247,19 +255,21 @@ def possible(
 
 
 def is_skipped(name: str, skipped: Collection[str]) -> bool:
-    """Return whether all kinds of a fault are among those that `possible` skipped."""
-    return name in skipped or all(_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
+    """Return whether `select_possible_faults` skipped every kind of the named fault."""
+    return name in skipped or all(_format_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
 
 
-def _label(name: str, kind: str) -> str:
+def _format_label(name: str, kind: str) -> str:
     return f"{name}:{kind}" if kind else name
 
 
-def _needed(spec: NemesisSpec) -> Mapping[str, Capability]:
-    """Return the capability that each kind needs which the fault may have.
+def _required_capabilities(spec: NemesisSpec) -> Mapping[str, Capability]:
+    """Return the capability needed by each kind that the spec allows.
 
-    Where a parameter of another kind is combined with the one that was given, that kind counts as well.
+    If the spec combines its kind with a parameter of another kind, that other kind is included.
     """
-    given = spec.given.get("kind")
+    requested_kind = spec.given.get("kind")
     needed = FAULTS[spec.name].capabilities()
-    return {kind: capability for kind, capability in needed.items() if given in (None, kind) or kind in spec.given}
+    return {
+        kind: capability for kind, capability in needed.items() if requested_kind in (None, kind) or kind in spec.given
+    }

@@ -1,4 +1,4 @@
-"""The lookout: follows the traces of the nodes, and picks the records after which `events` strikes."""
+"""Follows the traces of the nodes, and picks the trace events that trigger the `events` fault."""
 
 from __future__ import annotations
 
@@ -6,86 +6,95 @@ from collections import deque
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
-from splitbrain.harness.nemesis.faults.events import ANY, RARE, SEQUELS
+from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
 
-_SPREAD_S = 0.002
-"""The longest wait after a record. Most are far shorter: a message or a sync takes a fraction of a millisecond."""
+_MAX_DELAY_S = 0.002
+"""The maximum delay after a trace event. Most delays are far shorter, since a message or an fsync takes under a
+millisecond.
+"""
 
 _STALE_NS = 100_000_000
-"""News of a real node that is older than this is ignored. That of a simulated one comes at once."""
+"""Trace events of a real node that are older than this are ignored. Those of a simulated node arrive instantly."""
 
-_REMEMBERED = 64
+_MAX_QUEUED_EVENTS = 64
 
 
-class Lookout:
-    """Watches for records from the first call of `next` until `close`."""
+class TraceWatcher:
+    """Watches trace events from the first call of `wait_for_trigger` until `close`."""
 
     def __init__(self, environment: FaultActions, random: Random) -> None:
         self._environment = environment
         self._random = random
-        self._seen: deque[tuple[Node, str, int]] = deque(maxlen=_REMEMBERED)
-        self._news: Future[None] | None = None
+        self._queue: deque[tuple[Node, str, int]] = deque(maxlen=_MAX_QUEUED_EVENTS)
+        self._wakeup: Future[None] | None = None
         self._followed: set[str] = set()
         self._ignored_until_ns: dict[str, int] = {}
-        self._sequels: dict[tuple[Node, str], str] = {}
+        self._follow_ups: dict[tuple[Node, str], str] = {}
         self._is_closed = False
 
-    async def next(self, wanted: str, until_ns: int) -> Trigger | None:
-        """Return a record that was written just now; None if none is before the deadline.
+    async def wait_for_trigger(self, event_filter: str, until_ns: int) -> Trigger | None:
+        """Wait for a fresh trace event that matches the filter, a kind of event or `ANY`. Return None at the deadline.
 
-        Of those that are wanted, only some are taken, unless a sequel waits for them.
+        With `ANY`, matching events are sampled at random. An event that a follow-up fault is waiting for is always
+        taken.
         """
-        environment, chances = self._environment, _chances(wanted)
-        self.follow(wanted)
-        stale_ns = _STALE_NS if environment.origin else 0
-        until_ns -= int(_SPREAD_S * 1e9) + 1
+        environment, probabilities = self._environment, _trigger_probabilities(event_filter)
+        self.follow(event_filter)
+        stale_ns = 0 if environment.is_simulated else _STALE_NS
+        until_ns -= int(_MAX_DELAY_S * 1e9) + 1
         environment.call_at(until_ns, self._wake)
         while environment.now_ns() < until_ns:
-            if not self._seen:
-                self._news = environment.future()
-                await self._news
+            if not self._queue:
+                self._wakeup = environment.future()
+                await self._wakeup
                 continue
-            node, kind, time_ns = self._seen.popleft()
-            if kind not in chances or environment.now_ns() - time_ns > stale_ns:
+            node, kind, time_ns = self._queue.popleft()
+            if kind not in probabilities or environment.now_ns() - time_ns > stale_ns:
                 continue
             is_ignored = time_ns < self._ignored_until_ns.get(kind, 0)
-            sequel = self._sequels.pop((node, kind), None)
-            if sequel or (not is_ignored and self._random.random() < chances[kind]):
-                # Never at the very instant of the record: a schedule could not say which of the two comes first.
-                await environment.sleep(max(1e-6, self._random.random() ** 4 * _SPREAD_S))
-                return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6, sequel)
+            follow_up = self._follow_ups.pop((node, kind), None)
+            if follow_up or (not is_ignored and self._random.random() < probabilities[kind]):
+                # Never fire at the exact time of the event: a schedule could not record which came first.
+                await environment.sleep(max(1e-6, self._random.random() ** 4 * _MAX_DELAY_S))
+                return Trigger(node, kind, (environment.now_ns() - time_ns) / 1e6, follow_up)
         return None
 
-    def follow(self, wanted: str) -> None:
-        """Remember these records from now on, and no others."""
-        kinds = _chances(wanted).keys()
+    def follow(self, event_filter: str) -> None:
+        """Subscribe to the trace events that match the filter, replacing the previous subscription."""
+        kinds = _trigger_probabilities(event_filter).keys()
         if self._followed != kinds and not self._is_closed:
             self._followed = set(kinds)
-            self._environment.follow(list(kinds), self._note)
+            self._environment.follow(list(kinds), self._on_trace_event)
 
     def ignore(self, kind: str, until_ns: int) -> None:
+        """Do not trigger on this kind of trace event before `until_ns`, except for follow-up faults."""
         self._ignored_until_ns[kind] = until_ns
 
-    def remember(self, node: Node, happened: str) -> None:
-        """Wait for the sequel of a record or a strike at this node, if it has one."""
-        if sequel := SEQUELS.get(happened):
-            self._sequels[node, sequel.record] = sequel.strike
+    def arm_follow_up(self, node: Node, cause: str) -> None:
+        """If `cause`, a kind of trace event or triggered fault, has a follow-up fault, arm it on this node."""
+        if follow_up := FOLLOW_UPS.get(cause):
+            self._follow_ups[node, follow_up.event_kind] = follow_up.fault_kind
 
     def close(self) -> None:
         self._is_closed = True
         if self._followed:
-            self._environment.follow((), self._note)
+            self._environment.follow((), self._on_trace_event)
 
-    def _note(self, node: Node, kind: str, time_ns: int) -> None:
-        self._seen.append((node, kind, time_ns))
-        self.remember(node, kind)
+    def _on_trace_event(self, node: Node, kind: str, time_ns: int) -> None:
+        self._queue.append((node, kind, time_ns))
+        self.arm_follow_up(node, kind)
         self._wake()
 
     def _wake(self) -> None:
-        if self._news is not None and not self._news.done():
-            self._news.set_result(None)
+        if self._wakeup is not None and not self._wakeup.done():
+            self._wakeup.set_result(None)
 
 
-def _chances(wanted: str) -> dict[str, float]:
-    return {kind: moment.chance for kind, moment in RARE.items()} if wanted == ANY else {wanted: 1.0}
+def _trigger_probabilities(event_filter: str) -> dict[str, float]:
+    """Return the probability of triggering a fault for each kind of trace event that matches the filter."""
+    return (
+        {kind: policy.probability for kind, policy in RARE_EVENTS.items()}
+        if event_filter == ANY
+        else {event_filter: 1.0}
+    )

@@ -1,6 +1,7 @@
-"""When `events` strikes: one strike after the other, beside all other faults.
+"""Schedules the triggered faults of `events`, one at a time, concurrently with all other faults.
 
-Those come from a generator, which may wait seconds for a leader. It would miss the very election that it waits for.
+The other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
+fault on that thread would miss the events of that election.
 """
 
 from __future__ import annotations
@@ -12,91 +13,108 @@ from random import Random
 from splitbrain.harness.environments.base import FaultActions, Future
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.nemesis.faults.events import ANY, COMMON, NAMED, RARE
+from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
 from splitbrain.harness.nemesis.operations import Nemesis
-from splitbrain.harness.nemesis.random_schedule import Deadlines, draw
+from splitbrain.harness.nemesis.random_schedule import Deadlines, random_request
 from splitbrain.harness.nemesis.record import Continued, Skipped
 from splitbrain.harness.nemesis.specs import RecurringFault
-from splitbrain.harness.nemesis.trace_watcher import Lookout
+from splitbrain.harness.nemesis.trace_watcher import TraceWatcher
 
-_WAIT_S = 2.0
-"""How long a scheduled strike waits for its record."""
+_TRIGGER_TIMEOUT_S = 2.0
+"""How long a scheduled triggered fault waits for its trace event."""
 
-_LEAST_S = {"cut": 0.3, "pause": 0.2}
+_MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
-_FAVOUR = 0.5
+_PREFERRED_KIND_PROBABILITY = 0.5
 
 
-class Ambush:
-    """The strikes of a run that begins now. One that is unproved at the time limit is left to the end of the run."""
+class TriggerScheduler:
+    """Injects the triggered faults of a run that starts now.
+
+    A fault that is still unproved at the time limit stays active until the run heals all faults.
+    """
 
     def __init__(self, environment: FaultActions, nemesis: Nemesis, random: Random, limit_s: float) -> None:
         self._environment = environment
         self._nemesis = nemesis
         self._random = random
-        self._lookout = Lookout(environment, random)
+        self._watcher = TraceWatcher(environment, random)
         self._limit_s = limit_s
         self._origin_ns = environment.now_ns()
-        self._run = Deadlines.of(self._origin_ns, limit_s)
+        self._deadlines = Deadlines.for_run(self._origin_ns, limit_s)
 
-    async def during(self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None) -> None:
-        """Wait for the phase, and strike meanwhile if that is one of the faults: as scheduled, or else at random."""
+    async def run_during(
+        self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
+    ) -> None:
+        """Await `phase` while injecting triggered faults: those of the schedule if there is one, else at random."""
         done = self._environment.future()
 
-        async def strike() -> None:
+        async def inject() -> None:
             for fault in faults:
                 if fault.fault.is_triggered and schedule is None:
-                    await self._at_random(fault, is_alone=len(faults) == 1)
-            await self._as_scheduled([window for window in schedule or () if FAULTS[window.fault].is_triggered])
-            _set(done)
+                    await self._inject_randomly(fault, is_alone=len(faults) == 1)
+            await self._inject_scheduled([window for window in schedule or () if FAULTS[window.fault].is_triggered])
+            _complete_future(done)
 
-        with closing(self._lookout):
-            self._environment.spawn(strike())
+        with closing(self._watcher):
+            self._environment.spawn(inject())
             await phase
             await done
 
-    async def _at_random(self, fault: RecurringFault, is_alone: bool) -> None:
-        """Strike after some of the records. Without other faults, begin after a common one if no rare one comes."""
-        random, last_ns, name = self._random, self._run.last_begin_ns, fault.fault.name
-        wanted, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
+    async def _inject_randomly(self, fault: RecurringFault, is_alone: bool) -> None:
+        """Inject the fault after randomly sampled trace events.
+
+        If it is the only fault (`is_alone`) and no rare event occurs, trigger on a common event to disturb the cluster.
+        """
+        random, last_ns, name = self._random, self._deadlines.last_begin_ns, fault.fault.name
+        event_filter, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
         await self._sleep(interval_s / 4)
         while self._after_ns(_RETRY_S) < last_ns:
-            trigger = await self._lookout.next(wanted, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns))
-            if trigger is None and is_alone and wanted == ANY:
-                trigger = await self._lookout.next(COMMON, last_ns)
-                self._lookout.follow(wanted)  # what this strike brings about
+            trigger = await self._watcher.wait_for_trigger(
+                event_filter, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns)
+            )
+            if trigger is None and is_alone and event_filter == ANY:
+                trigger = await self._watcher.wait_for_trigger(COMMON_EVENT, last_ns)
+                self._watcher.follow(event_filter)  # catch the rare events that this fault causes
             if trigger is None:
                 continue
-            moment = RARE.get(trigger.kind, NAMED) if wanted == ANY else NAMED
-            asked = {**draw(fault, random), "record": trigger.kind}
-            if (favoured := [kind for kind in moment.favoured if kind in fault.kinds]) and random.random() < _FAVOUR:
-                asked["kind"] = random.choice(favoured)
-            if trigger.sequel is not None and trigger.sequel in fault.kinds:
-                asked["kind"] = trigger.sequel
-            if isinstance((await self._nemesis.start(name, asked, trigger=trigger)).value, Skipped):
+            policy = RARE_EVENTS.get(trigger.kind, DEFAULT_POLICY) if event_filter == ANY else DEFAULT_POLICY
+            request = {**random_request(fault, random), "record": trigger.kind}
+            if (
+                preferred := [kind for kind in policy.preferred_kinds if kind in fault.kinds]
+            ) and random.random() < _PREFERRED_KIND_PROBABILITY:
+                request["kind"] = random.choice(preferred)
+            if trigger.follow_up is not None and trigger.follow_up in fault.kinds:
+                request["kind"] = trigger.follow_up
+            if isinstance((await self._nemesis.start(name, request, trigger=trigger)).value, Skipped):
                 continue
-            self._lookout.remember(trigger.node, str(asked["kind"]))
-            longest_s = 0 if asked["kind"] == "replay" else moment.longest_s
-            await self._stop_after(name, _LEAST_S.get(str(asked["kind"]), 1e-3) + random.random() ** 3 * longest_s)
-            self._lookout.ignore(trigger.kind, self._after_ns(random.random() * moment.rest_intervals * interval_s))
+            self._watcher.arm_follow_up(trigger.node, str(request["kind"]))
+            max_duration_s = 0 if request["kind"] == "replay" else policy.max_duration_s
+            await self._stop_after(
+                name, _MIN_DURATION_S.get(str(request["kind"]), 1e-3) + random.random() ** 3 * max_duration_s
+            )
+            self._watcher.ignore(trigger.kind, self._after_ns(random.random() * policy.cooldown_intervals * interval_s))
 
-    async def _as_scheduled(self, windows: Sequence[FaultWindow]) -> None:
-        """Strike at these times. A strike that is not resolved waits for its record, and then lasts as long."""
+    async def _inject_scheduled(self, windows: Sequence[FaultWindow]) -> None:
+        """Inject faults at their scheduled times. An unresolved fault first waits for its event, and keeps its
+        duration.
+        """
         for window in sorted(windows, key=lambda window: window.begin_ns):
             begin_ns, trigger = self._origin_ns + window.begin_ns, None
             if not await self._sleep_until(begin_ns):
                 return
             if window.resolved is None:
-                until_ns = min(self._after_ns(_WAIT_S), self._run.end_ns)
-                trigger = await self._lookout.next(str(window.asked["record"]), until_ns)
+                until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
+                trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
                 begin_ns = self._environment.now_ns()
             await self._nemesis.start(window.fault, window.asked, window.resolved, trigger)
             if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
                 await self._nemesis.stop(window.fault)
 
     async def _stop_after(self, name: str, seconds: float) -> None:
-        # Before the time limit: the run may go on until another fault is proved, which this one may prevent.
-        due_ns = max(self._environment.now_ns() + 1, min(self._after_ns(seconds), self._run.end_ns - 1))
+        """Stop the fault after `seconds`, retrying until it is proved or the time limit is reached."""
+        # Stop before the time limit: the run may be extended to prove another fault, which this one could prevent.
+        due_ns = max(self._environment.now_ns() + 1, min(self._after_ns(seconds), self._deadlines.end_ns - 1))
         while await self._sleep_until(due_ns):
             if not isinstance((await self._nemesis.stop(name, only_if_proved=True)).value, Continued):
                 return
@@ -106,16 +124,16 @@ class Ambush:
         return await self._sleep_until(self._after_ns(seconds))
 
     async def _sleep_until(self, time_ns: int) -> bool:
-        """Return whether that time came before the time limit."""
+        """Sleep until `time_ns` or the time limit, whichever is first. Return whether `time_ns` was first."""
         woken = self._environment.future()
-        self._environment.call_at(min(time_ns, self._run.end_ns), lambda: _set(woken))
+        self._environment.call_at(min(time_ns, self._deadlines.end_ns), lambda: _complete_future(woken))
         await woken
-        return time_ns < self._run.end_ns
+        return time_ns < self._deadlines.end_ns
 
     def _after_ns(self, seconds: float) -> int:
         return self._environment.now_ns() + int(seconds * 1e9)
 
 
-def _set(future: Future[None]) -> None:
+def _complete_future(future: Future[None]) -> None:
     if not future.done():  # its waiter may have been cancelled
         future.set_result(None)

@@ -12,7 +12,7 @@ from datetime import datetime
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.index import CampaignCounts
 from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, OUTCOMES_BY_SEVERITY, Outcome, Row
-from splitbrain.harness.options import OPTIONS, plain
+from splitbrain.harness.options import OPTIONS, format_value
 from splitbrain.harness.report.html import escape_html, render_table
 
 _MAX_MARKS_PER_CELL = 400
@@ -62,7 +62,7 @@ _LEGEND = (
 
 def _format_axis_value(cell: Cell, axis: str) -> str:
     value = getattr(cell, axis)
-    return "default" if value is None else plain(value)
+    return "default" if value is None else format_value(value)
 
 
 def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:

@@ -17,7 +17,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.values import Boolean
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.escape import docstring, python
-from splitbrain.harness.options import is_left_out
+from splitbrain.harness.options import is_omitted
 from splitbrain.harness.report.exported_history import ExportedHistory
 from splitbrain.harness.run.artefact import Artefact
 from splitbrain.harness.test import Test
@@ -123,7 +123,7 @@ def render_transactions_test(artefact: Artefact, history: History, isolation: Is
 
 def _format_marker_arguments(test: Test) -> Mapping[str, str]:
     """Return the arguments of the pytest marker for a test, as Python."""
-    options = {name: value for name, value in test.options().items() if not is_left_out(name, value)}
+    options = {name: value for name, value in test.options().items() if not is_omitted(name, value)}
     options["seeds"] = [test.seed]
     if test.schedule is not None:
         del options["nemesis"]

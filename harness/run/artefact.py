@@ -18,12 +18,12 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.explicit_schedule import Schedule, recorded
+from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.signature import Signature, signature_of
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted_files import BadRecord, Integer, NotOfThatShape
+from splitbrain.harness.untrusted_files import BadRecord, Integer, SchemaMismatch
 from splitbrain.harness.version import VERSION
 
 FORMAT = 2
@@ -71,7 +71,7 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         failure=first_signature(results) if results else None,
         digest=results.digest if results else None,
         definition=test,
-        schedule=recorded(events, test.lasting, results.began_ns if results else None),
+        schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
     )
 
 
@@ -141,7 +141,7 @@ def _decode(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
     """Decode a file that `version` wrote. Raises `OtherVersion` if its fields do not match, else `UsageError`."""
     try:
         return untrusted_files.decode(path, content, kind)
-    except NotOfThatShape as error:
+    except SchemaMismatch as error:
         made_by = f"made by splitbrain {short(version, 40)}, " if version else ""
         raise OtherVersion(f"{path}: {made_by}which splitbrain {VERSION} cannot read: {error.reason}") from error
     except BadRecord as error:

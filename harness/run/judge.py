@@ -17,7 +17,7 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
-from splitbrain.harness.nemesis.record import recorded_faults, still_served, unseen
+from splitbrain.harness.nemesis.record import describe_missed_processes, recorded_faults, unproved_nodes
 from splitbrain.harness.nemesis.specs import is_skipped
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.client_errors import ErrorShare, error_shares
@@ -198,8 +198,8 @@ def _check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> 
     if findings.failure is not None:
         return Check(Verdict.UNKNOWN, f"the run was aborted: {findings.failure}")
     for fault in recorded_faults(events):
-        if fault.not_undone is not None:
-            return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.not_undone}")
+        if fault.undo_error is not None:
+            return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}")
     if findings.interference is not None:
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {findings.interference}")
     if (findings.unrecovered or findings.unserved) and not has_served_before_faults(events):
@@ -335,6 +335,6 @@ def _describe_unproved_fault(row: FaultRow) -> str:
         return f"{fault} is not known to have lasted until its end: {row.lost}"
     request = f"{row.asked}, resolved to {row.resolved}"
     if row.evidence:
-        partly = f"was only partly effective: {still_served(row.evidence)}no evidence at"
-        return f"{fault} {partly} {', '.join(unseen(row.evidence))} ({request})"
+        partly = f"was only partly effective: {describe_missed_processes(row.evidence)}no evidence at"
+        return f"{fault} {partly} {', '.join(unproved_nodes(row.evidence))} ({request})"
     return f"{fault} had no effect: no evidence of {request}"

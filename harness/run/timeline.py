@@ -23,7 +23,7 @@ from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.untrusted_files import LARGEST, BadRecord, Integer, node_files, require_file
+from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
 
 _MAX_OPERATIONS = 24
 _MAX_CONTEXT_ENTRIES = 20
@@ -67,7 +67,7 @@ def violation_s(results: SavedResults, check: str) -> float | None:
 
 
 def _seconds(time_ns: float) -> float:
-    return max(-LARGEST, min(time_ns, LARGEST)) / 1e9  # a file may have integers that no float holds
+    return max(-MAX_INTEGER, min(time_ns, MAX_INTEGER)) / 1e9  # a file may have integers that no float holds
 
 
 # -- the violation -----------------------------------------------------------------------------------------------------

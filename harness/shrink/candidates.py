@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.faults.events import COMMON
-from splitbrain.harness.nemesis.targets import LEADER_WORDS
+from splitbrain.harness.nemesis.faults.events import COMMON_EVENT
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 from splitbrain.harness.shrink.edits import MS, clear_targets, is_closing, limit_ns, with_faults
 from splitbrain.harness.test import Test, node_names
 
@@ -67,7 +67,7 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
     if random.random() < 1 / 3:
         sampled = sampled[:1] * count
     if FAULTS[sampled[0].fault].is_triggered:  # no rare trigger event can occur before the first fault
-        sampled[0] = replace(sampled[0], asked={**sampled[0].asked, "record": COMMON})
+        sampled[0] = replace(sampled[0], asked={**sampled[0].asked, "record": COMMON_EVENT})
     begin_ns, free_ns = _FIRST_FAULT_NS, dict[str, int]()
     for window in sampled:
         begin_ns = max(begin_ns, free_ns.get(window.fault, 0))
@@ -79,7 +79,7 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
 
 def _deposes_leader(window: FaultWindow) -> bool:
     stops = window.fault == "partition" or FAULTS[window.fault].holds_nodes
-    return stops and not LEADER_WORDS.isdisjoint(window.asked.values())
+    return stops and not LEADER_OPTIONS.isdisjoint(window.asked.values())
 
 
 def _excerpt_faults(recorded: Sequence[FaultWindow], at_ns: int, random: Random) -> tuple[list[FaultWindow], int]:

@@ -88,7 +88,9 @@ def _list_requests(fault: type[Fault]) -> list[tuple[str, Mapping[str, object]]]
 
 
 def _list_supported_choices(fault: type[Fault], words: Mapping[str, int]) -> Sequence[str]:
-    return [word for word in words if fault.needs.get(word, fault.capability) in SimEnvironment.capabilities]
+    return [
+        word for word in words if fault.capability_by_kind.get(word, fault.capability) in SimEnvironment.capabilities
+    ]
 
 
 def one_at_a_time(windows: Sequence[FaultWindow]) -> tuple[FaultWindow, ...]:

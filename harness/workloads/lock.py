@@ -30,7 +30,7 @@ MIN_REFUSALS = 3
 class Lock(ObjectWorkload):
     """Acquires and releases."""
 
-    about = "acquires and releases locks; one holder at a time, and tokens that grow"
+    about = "acquires and releases locks; mutual exclusion and increasing fencing tokens"
     calls = ("acquire", "release")
     unit = "lock"
 

@@ -20,7 +20,7 @@ from splitbrain.harness.workloads.objects import ObjectWorkload
 class Set(ObjectWorkload):
     """Adds elements, and reads each set once at the end."""
 
-    about = "adds to sets and reads them at the end; nothing lost, duplicated or made up"
+    about = "adds to sets and reads them at the end; no lost, duplicate or unexpected elements"
     calls = ("add", "members")
     methods = {"read": "members"}  # noqa: RUF012 - a ClassVar in the base class
     unit = "set"

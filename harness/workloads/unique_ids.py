@@ -18,7 +18,7 @@ class UniqueIds(ObjectWorkload):
     """Requests identifiers. There is a single ID generator, so operations have no key."""
 
     name = "unique-ids"
-    about = "asks for identifiers; none is given twice"
+    about = "generates identifiers; all are unique"
     calls = ("generate",)
     unit = "generator"
     final = "generate"

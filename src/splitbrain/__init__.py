@@ -79,8 +79,8 @@ _MODULES = {
     "harness.workloads.base": ("Workload",),
     "harness.workloads.objects": ("ObjectWorkload",),
 }
-_MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
-"""The module of each public name, imported on first use: so `import splitbrain` takes no time."""
+_MODULE_BY_NAME = {name: module for module, names in _MODULES.items() for name in names}
+"""The module of each public name. It is imported on first use, so that `import splitbrain` is fast."""
 
 _SUBMODULES = {
     "generators": "harness.generator",
@@ -89,13 +89,13 @@ _SUBMODULES = {
 }
 """Public names that are modules themselves."""
 
-__all__ = sorted([*_MODULE_OF, *_SUBMODULES])
+__all__ = sorted([*_MODULE_BY_NAME, *_SUBMODULES])
 
 
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    module = import_module(f"{__name__}.{_SUBMODULES.get(name) or _MODULE_OF[name]}")
+    module = import_module(f"{__name__}.{_SUBMODULES.get(name) or _MODULE_BY_NAME[name]}")
     value: object = module if name in _SUBMODULES else getattr(module, name)
     globals()[name] = value
     return value
@@ -105,16 +105,16 @@ def __dir__() -> list[str]:
     return __all__
 
 
-class _OldNames:
-    """Finds modules that had other names in earlier versions. Python asks it last."""
+class _OldNameFinder:
+    """An import finder for modules that had other names in earlier versions. It is last on `sys.meta_path`."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
         if name.partition(".")[0] not in ("splitbrain", "checkers", "harness", "raft_impl"):
             return None
-        from splitbrain.old_names import find
+        from splitbrain.old_names import find_alias_spec
 
-        return find(name)
+        return find_alias_spec(name)
 
 
-sys.meta_path.append(_OldNames)
+sys.meta_path.append(_OldNameFinder)

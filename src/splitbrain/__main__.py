@@ -1,8 +1,8 @@
-"""The command `splitbrain`, or `python -m splitbrain`. Ctrl-C ends it without a traceback from the very start."""
+"""The entry point of `splitbrain` and `python -m splitbrain`. Ctrl-C exits without a traceback even during imports."""
 
 import signal
 
-if signal.getsignal(signal.SIGINT) is signal.default_int_handler:  # until `main` has something better
+if signal.getsignal(signal.SIGINT) is signal.default_int_handler:  # until `main` installs its handler
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 from splitbrain.harness.cli import main

@@ -1,4 +1,4 @@
-"""The public name of `splitbrain.harness.generator`, which is the module that importing this one gives."""
+"""The public alias of `splitbrain.harness.generator`."""
 
 import sys
 

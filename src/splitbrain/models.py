@@ -1,4 +1,4 @@
-"""The public name of `splitbrain.checkers.models`, which is the module that importing this one gives."""
+"""The public alias of `splitbrain.checkers.models`."""
 
 import sys
 

@@ -1,8 +1,8 @@
-"""Modules by the names that they had in earlier versions, for programs written against those.
+"""Import aliases for the module names of earlier versions, so that programs written against them keep working.
 
-0.1.0 had the packages `checkers`, `harness` and `raft_impl`. The folder `old` has packages of these names, and
-`splitbrain.pth` makes it the last place where Python looks. So a package of a user's always wins, and in a folder that
-is no package, his own modules are found before ours.
+0.1.0 had the top-level packages `checkers`, `harness` and `raft_impl`. The directory `old` has packages with these
+names, and `splitbrain.pth` puts it last on the import path. A user's package of the same name therefore always wins,
+and in a namespace package the user's modules are found first.
 """
 
 from __future__ import annotations
@@ -24,54 +24,54 @@ _MOVED = {
 }
 
 
-def find(name: str) -> ModuleSpec | None:
-    """Return how to import a module by its old name, or None if it has none. Only asked if nobody else finds it."""
+def find_alias_spec(name: str) -> ModuleSpec | None:
+    """Return the import spec for an old module name, or None if it is not one. Called only after other finders fail."""
     if name in PACKAGES:  # where no .pth file is read, such as in a directory on PYTHONPATH
         return PathFinder.find_spec(name, [FOLDER])
-    inside = f"splitbrain.{name}" if name.startswith(PACKAGES) else name
-    today = _MOVED.get(inside, inside)
+    qualified = f"splitbrain.{name}" if name.startswith(PACKAGES) else name
+    new_name = _MOVED.get(qualified, qualified)
     try:
-        return None if today == name or find_spec(today) is None else ModuleSpec(name, _Alias(today))
-    except ModuleNotFoundError:  # of the package that it would be in
+        return None if new_name == name or find_spec(new_name) is None else ModuleSpec(name, _AliasLoader(new_name))
+    except ModuleNotFoundError:  # its parent package does not exist
         return None
 
 
-class _Alias(Loader):
-    """Loads a module that exists already under another name, so that there are no two of its classes."""
+class _AliasLoader(Loader):
+    """Loads an alias as the same module object as its new name, so that its classes are not defined twice."""
 
-    def __init__(self, today: str) -> None:
-        self._today = today
+    def __init__(self, new_name: str) -> None:
+        self._new_name = new_name
 
     def create_module(self, spec: ModuleSpec) -> None:
-        """Leave that to Python."""
+        """Use Python's default module creation."""
 
     def exec_module(self, module: ModuleType) -> None:
-        warn(module.__name__, self._today)
-        sys.modules[module.__name__] = import_module(self._today)
+        warn(module.__name__, self._new_name)
+        sys.modules[module.__name__] = import_module(self._new_name)
 
 
-def warn(old: str, today: str) -> None:
-    """Say once for each place that imports it what to write instead."""
-    warnings.warn(f"{old} is now {today}; see docs/compatibility.md", DeprecationWarning, stacklevel=3)
+def warn(old_name: str, new_name: str) -> None:
+    """Issue a deprecation warning with the new name, once for each import site."""
+    warnings.warn(f"{old_name} is now {new_name}; see docs/compatibility.md", DeprecationWarning, stacklevel=3)
 
 
-def stand_in(package: ModuleType) -> None:
-    """Let an old package have what today's has, unless there is another package of that name on the path."""
+def forward_old_package(package: ModuleType) -> None:
+    """Forward an old package's attributes to its replacement, unless another package of that name is on the path."""
     name, folder = package.__name__, Path(str(package.__file__)).parents[1]
-    elsewhere = PathFinder.find_spec(name, [entry for entry in sys.path if entry != str(folder)])
-    if elsewhere is not None and elsewhere.loader is not None:
-        sys.modules[name] = module_from_spec(elsewhere)
-        elsewhere.loader.exec_module(sys.modules[name])
+    other_spec = PathFinder.find_spec(name, [entry for entry in sys.path if entry != str(folder)])
+    if other_spec is not None and other_spec.loader is not None:
+        sys.modules[name] = module_from_spec(other_spec)
+        other_spec.loader.exec_module(sys.modules[name])
         return
 
     def get(attribute: str) -> object:
-        today = import_module(f"splitbrain.{name}")
-        if attribute.startswith("__") or not hasattr(today, attribute):
+        new_package = import_module(f"splitbrain.{name}")
+        if attribute.startswith("__") or not hasattr(new_package, attribute):
             raise AttributeError(f"module {name!r} has no attribute {attribute!r}")
         is_public = attribute in import_module("splitbrain").__all__
         warn(f"{name}.{attribute}", f"splitbrain.{attribute}" if is_public else f"splitbrain.{name}.{attribute}")
-        return getattr(today, attribute)
+        return getattr(new_package, attribute)
 
-    folders = elsewhere.submodule_search_locations if elsewhere is not None else None
+    folders = other_spec.submodule_search_locations if other_spec is not None else None
     package.__path__ = [*(folders or ()), *package.__path__]
     package.__dict__["__getattr__"] = get

@@ -19,7 +19,7 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.specs import parse_nemesis
-from splitbrain.harness.nemesis.targets import MEANING
+from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.version import VERSION
@@ -250,7 +250,7 @@ def test_the_faults_are_listed_with_all_that_can_be_asked_of_them(splitbrain):
             assert parse_nemesis(f"{name}:{example}", 5.0)
     code, table, _ = splitbrain("nemesis")
     assert code == 0
-    assert all(word in table for word in (*FAULTS, *MEANING))
+    assert all(word in table for word in (*FAULTS, *TARGET_DESCRIPTIONS))
     assert "\x1b" not in table
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.confidence import at_most, runs_needed, upper_bound
+from splitbrain.harness.confidence import binomial_cdf, runs_needed, upper_bound
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_at_the_bound_so_few_failures_are_as_rare_as_the_confidence_says(observe
     if failures < runs:
         exact = math.fsum(math.comb(runs, n) * bound**n * (1 - bound) ** (runs - n) for n in range(failures + 1))
         assert exact == pytest.approx(1 - confidence, rel=1e-6)
-        assert at_most(failures, runs, bound) == pytest.approx(exact, rel=1e-9)
+        assert binomial_cdf(failures, runs, bound) == pytest.approx(exact, rel=1e-9)
 
 
 @settings(deadline=None)  # some need thousands of runs

@@ -16,25 +16,25 @@ import pytest
 from splitbrain.checkers.history import Event
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.store import create, save, take
+from splitbrain.harness.store import claim_directory, create_run_directory, save
 
 NOON = datetime(2026, 1, 2, 12, 0, 0, 345_000, tzinfo=UTC)
 
 
 def test_a_run_is_filed_under_its_name_and_its_time(tmp_path):
-    directory = create(tmp_path, "register-sim", NOON)
+    directory = create_run_directory(tmp_path, "register-sim", NOON)
     assert directory.path == tmp_path / "register-sim" / "20260102T120000.345Z"
     assert list(directory.path.iterdir()) == []
 
 
 def test_runs_that_begin_in_one_millisecond_have_directories_of_their_own(tmp_path):
-    paths = [create(tmp_path, "same", NOON).path for _ in range(5)]
+    paths = [create_run_directory(tmp_path, "same", NOON).path for _ in range(5)]
     assert len(set(paths)) == 5
     assert all(path.is_dir() for path in paths)
 
 
 def test_current_is_the_run_that_began_last_and_latest_the_one_that_ended_last(tmp_path):
-    first, second = create(tmp_path, "a", NOON), create(tmp_path, "b", NOON)
+    first, second = create_run_directory(tmp_path, "a", NOON), create_run_directory(tmp_path, "b", NOON)
     assert (tmp_path / "current").resolve() == second.path
     assert not (tmp_path / "latest").exists()
     first.finish()
@@ -45,13 +45,13 @@ def test_current_is_the_run_that_began_last_and_latest_the_one_that_ended_last(t
 
 
 def test_links_survive_a_move_of_the_store(tmp_path):
-    create(tmp_path / "here", "a", NOON).finish()
+    create_run_directory(tmp_path / "here", "a", NOON).finish()
     moved = (tmp_path / "here").rename(tmp_path / "there")
     assert (moved / "latest").resolve() == moved / "a" / "20260102T120000.345Z"
 
 
 def test_no_leftovers_beside_the_links(tmp_path):
-    create(tmp_path, "a", NOON).finish()
+    create_run_directory(tmp_path, "a", NOON).finish()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a", "current", "latest"]
 
 
@@ -60,13 +60,13 @@ def test_a_store_that_cannot_be_written_is_one_line(tmp_path, below):
     (tmp_path / "file").write_text("not a directory")
     store = tmp_path / "file" / below
     with pytest.raises(UsageError) as error:
-        create(store, "a")
+        create_run_directory(store, "a")
     assert str(error.value).startswith(f"--store {store}: ")
     assert "\n" not in str(error.value)
 
 
 def test_what_is_saved_is_json_that_can_be_read_and_replaced(tmp_path):
-    directory = create(tmp_path, "a", NOON)
+    directory = create_run_directory(tmp_path, "a", NOON)
     save(directory.results, {"verdict": "unknown"})
     save(directory.results, {"verdict": "valid"})
     assert json.loads(directory.results.read_text()) == {"verdict": "valid"}
@@ -74,7 +74,7 @@ def test_what_is_saved_is_json_that_can_be_read_and_replaced(tmp_path):
 
 
 def test_what_cannot_be_saved_leaves_what_was_there(tmp_path):
-    directory = create(tmp_path, "a", NOON)
+    directory = create_run_directory(tmp_path, "a", NOON)
     save(directory.results, {"verdict": "valid"})
     with pytest.raises(TypeError):
         save(directory.results, {"verdict": object()})
@@ -122,14 +122,14 @@ def test_a_line_has_the_fields_that_there_are_and_no_others(tmp_path):
 
 
 def test_a_directory_that_somebody_chose_is_made_and_its_run_is_the_latest(tmp_path):
-    directory = take(tmp_path / "store", tmp_path / "store" / "night" / "000-1")
+    directory = claim_directory(tmp_path / "store", tmp_path / "store" / "night" / "000-1")
     assert directory.path.is_dir()
     directory.finish()
     assert (tmp_path / "store" / "latest").resolve() == directory.path
 
 
 def test_a_chosen_directory_makes_the_store_that_is_not_there_yet(tmp_path):
-    directory = take(tmp_path / "store", tmp_path / "elsewhere" / "run")
+    directory = claim_directory(tmp_path / "store", tmp_path / "elsewhere" / "run")
     directory.finish()
     assert (tmp_path / "store" / "latest").resolve() == directory.path
     assert sorted(path.name for path in (tmp_path / "elsewhere").iterdir()) == ["run"], "no link outside of the store"
@@ -146,7 +146,7 @@ def test_what_has_taken_the_place_of_a_link_is_set_aside_and_kept(tmp_path, name
         (place / "results.json").write_text("the only copy")
     else:
         place.write_text("a/20260101T000000.000Z")
-    directory = create(tmp_path, "a", NOON, say=said.append)
+    directory = create_run_directory(tmp_path, "a", NOON, say=said.append)
     directory.finish(said.append)
     assert place.is_symlink()
     assert place.resolve() == directory.path
@@ -163,7 +163,7 @@ def test_a_link_that_cannot_be_made_is_said_and_nothing_else(tmp_path, monkeypat
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), str(path))
 
     monkeypatch.setattr(Path, "symlink_to", refuse)
-    directory = create(tmp_path, "a", NOON, say=said.append)
+    directory = create_run_directory(tmp_path, "a", NOON, say=said.append)
     directory.finish(said.append)
     assert [line.partition(" does not point to ")[0] for line in said] == [
         str(tmp_path / name) for name in ("current", "latest", "a/latest")
@@ -174,26 +174,26 @@ def test_a_link_that_cannot_be_made_is_said_and_nothing_else(tmp_path, monkeypat
 def test_a_directory_that_is_not_empty_is_refused_in_one_line(tmp_path):
     (tmp_path / "notes.txt").write_text("mine")
     with pytest.raises(UsageError, match=r"it contains notes\.txt; name an empty or new directory"):
-        take(tmp_path / "store", tmp_path)
+        claim_directory(tmp_path / "store", tmp_path)
     (tmp_path / "file").write_text("mine")
     with pytest.raises(UsageError, match="name a writable directory"):
-        take(tmp_path / "store", tmp_path / "file")
+        claim_directory(tmp_path / "store", tmp_path / "file")
 
 
 def test_a_directory_that_a_campaign_has_prepared_is_taken(tmp_path):
     for name in ("job.json", "output.txt"):
         (tmp_path / name).write_text("{}")
-    assert take(tmp_path.parent, tmp_path).path == tmp_path
+    assert claim_directory(tmp_path.parent, tmp_path).path == tmp_path
 
 
 def test_a_directory_in_which_a_run_is_kept_is_refused_in_one_line(tmp_path):
     (tmp_path / "test.json").write_text("{}")
-    with pytest.raises(UsageError, match="it has a run already") as error:
-        take(tmp_path, tmp_path)
+    with pytest.raises(UsageError, match="it already contains a run") as error:
+        claim_directory(tmp_path, tmp_path)
     assert str(error.value).startswith(f"--directory {tmp_path}: ")
 
 
 def test_a_chosen_directory_that_cannot_be_written_is_one_line(tmp_path):
     (tmp_path / "file").write_text("not a directory")
     with pytest.raises(UsageError, match="name a writable directory"):
-        take(tmp_path, tmp_path / "file" / "run")
+        claim_directory(tmp_path, tmp_path / "file" / "run")

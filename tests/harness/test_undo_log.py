@@ -101,7 +101,7 @@ def test_a_ledger_is_read_and_written_as_version_0_1_0_did(state):
     assert ledger.path.read_bytes() == OLD
     with lock_abandoned_logs() as (found,):
         (entry,) = found.active_faults
-        assert FAULTS[entry.fault].recorded(entry.resolved).describe() == entry.description
+        assert FAULTS[entry.fault].decode_injection(entry.resolved).describe() == entry.description
 
 
 def test_the_ledger_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_was_in_force(state):

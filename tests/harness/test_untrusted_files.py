@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness import escape, untrusted_files
-from splitbrain.harness.untrusted_files import Absent, BadRecord, CodeName, Count, RunPath, Word
+from splitbrain.harness.untrusted_files import BadRecord, CodeName, Count, MissingRecord, RunPath, Word
 
 ANYTHING = st.text(st.characters(codec=None), max_size=60)
 
@@ -68,7 +68,7 @@ def test_what_is_no_regular_file_is_not_opened(tmp_path):
     assert reason_of(tmp_path) == "not a regular file"
     (tmp_path / "link").symlink_to("/dev/zero")
     assert reason_of(tmp_path / "link") == "a symbolic link"
-    with pytest.raises(Absent):
+    with pytest.raises(MissingRecord):
         untrusted_files.read(tmp_path / "none" / "below")
 
 
@@ -99,7 +99,7 @@ def test_what_leads_out_is_not_inside(tmp_path):
     (root / "kept").mkdir(parents=True)
     (tmp_path / "away" / "run").mkdir(parents=True)
     (root / "out").symlink_to(tmp_path / "away")
-    assert untrusted_files.inside(root, root / "kept") == root / "kept"
+    assert untrusted_files.require_inside(root, root / "kept") == root / "kept"
     for path in (
         root,
         root / "out",
@@ -109,7 +109,7 @@ def test_what_leads_out_is_not_inside(tmp_path):
         root / "kept/../..",
     ):
         with pytest.raises(BadRecord):
-            untrusted_files.inside(root, path)
+            untrusted_files.require_inside(root, path)
 
 
 # -- escapes

@@ -178,8 +178,8 @@ def main() -> None:
         raise EnvironmentFailure("it cannot be reached")
 
     # Commands are called thousands of times here, and elsewhere once in each process.
-    cli.command_of = cache(cli.command_of)
-    gc.set_threshold(cli._COLLECT_AFTER)
+    cli.build_command = cache(cli.build_command)
+    gc.set_threshold(cli._GC_THRESHOLD)
     # No case may reach another machine or a real Docker Engine.
     engine.why_unavailable = lambda: "there is no engine here"
     SshConnection.connect = unreachable  # type: ignore[method-assign]

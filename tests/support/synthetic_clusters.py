@@ -12,9 +12,9 @@ from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUs
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault, Injection, Observations
-from splitbrain.harness.nemesis.random_schedule import draw
+from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.specs import RecurringFault
-from splitbrain.harness.nemesis.targets import Trigger, View
+from splitbrain.harness.nemesis.targets import ClusterView, Trigger
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.cluster import ClusterObservation
 
@@ -47,12 +47,12 @@ def with_nodes(observed: ClusterObservation, nodes: Mapping[str, NodeObservation
 def requested(fault: type[Fault], seed: int = 1, **given: str | float) -> Fault:
     """Return a fault with these answers, and the others drawn."""
     kinds = tuple(fault.choices.get("kind", ()))
-    return fault.requested(draw(RecurringFault(fault, given, kinds=kinds), Random(seed)))
+    return fault.from_request(random_request(RecurringFault(fault, given, kinds=kinds), Random(seed)))
 
 
-def injection(fault: type[Fault], seed: int = 1, view: View | None = None, **given: str | float) -> Injection:
+def injection(fault: type[Fault], seed: int = 1, view: ClusterView | None = None, **given: str | float) -> Injection:
     """Return what such a fault resolves to, on five calm nodes if no view is given."""
-    return requested(fault, seed, **given).resolve(view or View(FIVE, calm()), Random(seed))
+    return requested(fault, seed, **given).resolve(view or ClusterView(FIVE, calm()), Random(seed))
 
 
 def observations(
@@ -98,12 +98,12 @@ def random_observation(random: Random, nodes: tuple[str, ...] = FIVE) -> Cluster
     return ClusterObservation(random.randrange(10**10), seen, statuses, heard)
 
 
-def random_view(random: Random) -> View:
+def random_view(random: Random) -> ClusterView:
     """Return a cluster of one to seven nodes in any state."""
     nodes = names(random.randint(1, 7))
     held = frozenset(node for node in nodes if random.random() < 0.2)
     trigger = Trigger(random.choice(nodes), "vote", 0.5)
-    return View(nodes, random_observation(random, nodes), random.choice([None, *nodes]), held, trigger=trigger)
+    return ClusterView(nodes, random_observation(random, nodes), random.choice([None, *nodes]), held, trigger=trigger)
 
 
 # Drawn from a seed: drawing hundreds of small values one by one would take hypothesis most of a test's time.

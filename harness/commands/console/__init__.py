@@ -1,1 +1,1 @@
-"""What commands share: options, output, and a progress bar."""
+"""Console support shared by all commands: argument parsing, output, and progress bars."""

@@ -1,12 +1,11 @@
-"""Commands made from functions: each parameter is an option or an argument of the command line.
+"""Builds click commands from functions: each parameter becomes a command-line option or argument.
 
     def show_command(
         run: Annotated[Path, Argument(help="The directory of a run.")],
         json: Annotated[bool, Flag("--json", help="Print JSON.")] = False,
     ) -> None: ...
 
-Click does the parsing. (Typer reads such signatures too, but loads pydantic to do so, which takes longer than to check
-a small history.)
+Typer reads such signatures too, but it imports pydantic, which takes longer than checking a small history.
 """
 
 from __future__ import annotations
@@ -21,9 +20,10 @@ import click
 
 
 class Flag(NamedTuple):
-    """An option of a command; without a flag, its name is that of the parameter. `min` and `max` bound an integer.
+    """A command-line option. `flag` defaults to the parameter's name. `min` and `max` bound an integer.
 
-    An `old` one goes on to work, but help does not list it, and whoever gives it is told so.
+    `old` marks a deprecated option: it still works, but is hidden from the help, and using it prints that text as a
+    warning.
     """
 
     flag: str | None = None
@@ -35,13 +35,13 @@ class Flag(NamedTuple):
 
 
 class Argument(NamedTuple):
-    """An argument; if the parameter is a list, there may be many."""
+    """A positional argument. It is variadic if the parameter is a list."""
 
     help: str = ""
     metavar: str | None = None
 
 
-def command_of(function: Callable[..., None], name: str, summary: str) -> click.Command:
+def build_command(function: Callable[..., None], name: str, summary: str) -> click.Command:
     """Return the command that calls the function; its help is the function's docstring."""
 
     def call(**values: Any) -> None:  # noqa: ANN401 - they are the function's
@@ -49,39 +49,45 @@ def command_of(function: Callable[..., None], name: str, summary: str) -> click.
             function(**{name: list(value) if isinstance(value, tuple) else value for name, value in values.items()})
         except KeyboardInterrupt as interruption:
             raise click.Abort from interruption  # click would print an empty line first
-        except EOFError as error:  # which click takes for an interruption, too
+        except EOFError as error:  # click would treat this as an interrupt too
             raise RuntimeError(repr(error)) from error
 
     parameters = inspect.signature(function, eval_str=True).parameters.values()
     text = "\n\n".join([inspect.getdoc(function) or "", *_arguments_help(parameters)])
-    return click.Command(name, callback=call, params=[*map(_parameter, parameters)], help=text, short_help=summary)
+    return click.Command(
+        name, callback=call, params=[*map(_build_parameter, parameters)], help=text, short_help=summary
+    )
 
 
 def _arguments_help(parameters: Iterable[inspect.Parameter]) -> list[str]:
     """Return a paragraph about the arguments, which click leaves out; `\\b` keeps its lines as they are."""
-    found = [
-        (one.name, declared) for one in parameters if isinstance(declared := get_args(one.annotation)[-1], Argument)
+    arguments = [
+        (parameter.name, declared)
+        for parameter in parameters
+        if isinstance(declared := get_args(parameter.annotation)[-1], Argument)
     ]
-    lines = [f"  {declared.metavar or name.upper()}: {declared.help}" for name, declared in found]
+    lines = [f"  {declared.metavar or name.upper()}: {declared.help}" for name, declared in arguments]
     return ["\n".join(["\b", "Arguments:", *lines])] if lines else []
 
 
-def _parameter(parameter: inspect.Parameter) -> click.Parameter:
+def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
     annotation, declared = get_args(parameter.annotation)
-    kind, many = _kind(annotation)
+    value_type, is_list = _parse_annotation(annotation)
     required = parameter.default is parameter.empty
-    default = {} if required else {"default": parameter.default}  # click takes a default of None for a given value
+    default = {} if required else {"default": parameter.default}  # click treats an explicit None as a supplied value
     if isinstance(declared, Argument):
-        nargs = -1 if many else 1
-        return click.Argument([parameter.name], type=kind, nargs=nargs, required=required, metavar=declared.metavar)
+        nargs = -1 if is_list else 1
+        return click.Argument(
+            [parameter.name], type=value_type, nargs=nargs, required=required, metavar=declared.metavar
+        )
     assert isinstance(declared, Flag)
     bounded = declared.min is not None or declared.max is not None
     return click.Option(
         [parameter.name, declared.flag or f"--{parameter.name.replace('_', '-')}"],
-        type=click.IntRange(declared.min, declared.max) if bounded else kind,
+        type=click.IntRange(declared.min, declared.max) if bounded else value_type,
         required=required,
-        is_flag=kind is bool or None,  # after False, click takes a value that begins with a dash for an option
-        multiple=many,
+        is_flag=value_type is bool or None,  # with False, click treats a value that begins with a dash as an option
+        multiple=is_list,
         help=declared.help,
         metavar=declared.metavar,
         show_default=default.get("default") is not None,
@@ -91,11 +97,11 @@ def _parameter(parameter: inspect.Parameter) -> click.Parameter:
     )
 
 
-def _kind(annotation: object) -> tuple[Any, bool]:
+def _parse_annotation(annotation: object) -> tuple[Any, bool]:
     """Return the type of one value, and whether there may be many: `str` and True for `list[str] | None`."""
     if get_origin(annotation) is list:
-        return _kind(get_args(annotation)[0])[0], True
+        return _parse_annotation(get_args(annotation)[0])[0], True
     members = [member for member in get_args(annotation) if member is not NoneType]
     if members:
-        return _kind(members[0])
+        return _parse_annotation(members[0])
     return click.Path(path_type=Path) if annotation is Path else annotation, False

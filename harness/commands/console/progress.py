@@ -13,7 +13,7 @@ from splitbrain.harness import escape
 from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.commands.console import terminal
 
-_LINE_EVERY_S = 10.0
+_STATUS_INTERVAL_S = 10.0
 _COLOURS = {Outcome.INVALID: "red", Outcome.CRASH: "red"}
 
 
@@ -24,9 +24,9 @@ class CampaignProgress:
         self._console = console or terminal.console(stderr=True)
         self._title = title
         self._clock = clock
-        self._began = self._spoke = clock()
+        self._start_time = self._last_status_time = clock()
         self._planned = 0
-        self._before = 0
+        self._resumed_count = 0
         self._counts: dict[str, int] = {}
         columns = (
             TextColumn("{task.description}", markup=False),
@@ -48,13 +48,13 @@ class CampaignProgress:
         self._bar.stop()
 
     def campaign_started(self, planned: int, rows: Sequence[Row]) -> None:
-        """Show the beginning; `rows` are those of earlier runs."""
-        self._planned, self._before, self._counts = planned, len(rows), count_outcomes(rows)
-        self._began = self._spoke = self._clock()
+        """Start showing progress. `rows` are the runs that were completed before the campaign was resumed."""
+        self._planned, self._resumed_count, self._counts = planned, len(rows), count_outcomes(rows)
+        self._start_time = self._last_status_time = self._clock()
         self._task = self._bar.add_task(
             escape.terminal(self._title), total=planned, completed=len(rows), state="", failed=""
         )
-        done = f", {len(rows)} already made" if rows else ""
+        done = f", {len(rows)} already completed" if rows else ""
         self.say(f"{self._title}: {planned} runs{done}")
 
     def run_ended(self, row: Row) -> None:
@@ -64,11 +64,11 @@ class CampaignProgress:
             outcome = row.ended if row.verdict is Outcome.CRASH else row.verdict.value
             self._print(f"{outcome}: {row.run}: {row.reason}", _COLOURS.get(row.verdict, "yellow"))
             if self._task is not None and row.verdict in _COLOURS:
-                self._bar.update(self._task, failed=_last_failure(row, outcome))
+                self._bar.update(self._task, failed=_format_last_failure(row, outcome))
         if self._task is not None:
             self._bar.update(self._task, completed=sum(self._counts.values()), state=self.state())
-        if not self._console.is_terminal and self._clock() - self._spoke >= _LINE_EVERY_S:
-            self._spoke = self._clock()
+        if not self._console.is_terminal and self._clock() - self._last_status_time >= _STATUS_INTERVAL_S:
+            self._last_status_time = self._clock()
             self.say(f"{sum(self._counts.values())} of {self._planned}: {self.state()}")
 
     def say(self, notice: str) -> None:
@@ -79,20 +79,20 @@ class CampaignProgress:
 
     def state(self) -> str:
         """Return the counts by verdict, the runs per minute and the time left."""
-        made = sum(self._counts.values()) - self._before
+        completed = sum(self._counts.values()) - self._resumed_count
         counts = ", ".join(f"{count} {name}" for name, count in self._counts.items() if count)
-        seconds = self._clock() - self._began
-        if not made or seconds <= 0:
+        seconds = self._clock() - self._start_time
+        if not completed or seconds <= 0:
             return counts
-        left_s = (self._planned - self._before - made) * seconds / made
-        return f"{counts}; {60 * made / seconds:.0f} a minute; {duration(left_s)} left"
+        left_s = (self._planned - self._resumed_count - completed) * seconds / completed
+        return f"{counts}; {60 * completed / seconds:.0f} runs/min; {format_duration(left_s)} left"
 
 
-def _last_failure(row: Row, outcome: str) -> str:
+def _format_last_failure(row: Row, outcome: str) -> str:
     return escape.terminal(f"last failure: {row.run.rpartition('/')[2]}, {outcome}")
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Return a duration such as `40 s`, `5 min` or `2 h 10 min`."""
     minutes = round(seconds / 60)
     if seconds < 90:

@@ -1,10 +1,8 @@
-"""Standard output and standard error, which may break without ending the command.
+"""Replacements for stdout and stderr whose write errors do not abort the command.
 
-A pipe may be closed by its reader, a disk full, a descriptor never opened. Whatever cannot be written is dropped, so
-that a run still ends properly and its results are saved. The failure decides the exit code of a command that has no
-verdict to report.
-
-Not responsible for what is printed (`terminal`).
+A pipe may be closed by its reader, a disk may be full, or a descriptor may not be open. Output that cannot be written
+is dropped, so that a run still finishes and saves its results. The error affects the exit code only if the command has
+no verdict to report.
 """
 
 from __future__ import annotations
@@ -22,8 +20,8 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
 
-class _Descriptor(io.RawIOBase):
-    """A file descriptor that accepts everything. `failure` is the first error of a write."""
+class _TolerantWriter(io.RawIOBase):
+    """A writer for a file descriptor that never raises. It keeps the first error in `failure`, and drops the rest."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -53,34 +51,35 @@ class _Descriptor(io.RawIOBase):
 
 
 class Streams:
-    """The standard streams of this process, replaced. A stream that is not open fails on the first write."""
+    """Replaces `sys.stdout` and `sys.stderr` with tolerant streams. A closed descriptor fails on its first write."""
 
     def __init__(self) -> None:
-        _open_the_missing()
-        self._output, self._errors = _Descriptor(1), _Descriptor(2)
-        sys.stdout = _text(self._output, line_buffering=self._output.isatty())
-        sys.stderr = _text(self._errors, line_buffering=True)
+        _reserve_standard_descriptors()
+        self._output, self._errors = _TolerantWriter(1), _TolerantWriter(2)
+        sys.stdout = _open_text_stream(self._output, line_buffering=self._output.isatty())
+        sys.stderr = _open_text_stream(self._errors, line_buffering=True)
 
     def finish(self, code: int, decided: bool) -> int:
-        """Flush all output and return the exit code: `code`, unless output was lost that mattered.
+        """Flush all output and return the final exit code.
 
-        A command that reached a verdict, or failed, ends with its code whatever happened to its output.
+        This is `code` if the command reached a verdict (`decided`) or failed. Otherwise, lost output is reported as an
+        error.
         """
         sys.stdout.flush()
         failure = self._output.failure
-        gone = failure is not None and failure.errno == errno.EPIPE
-        if failure is not None and not gone:
+        is_pipe_closed = failure is not None and failure.errno == errno.EPIPE
+        if failure is not None and not is_pipe_closed:
             print(f"splitbrain: standard output cannot be written: {failure.strerror}", file=sys.stderr)
         sys.stderr.flush()
         if failure is None or decided or code != 0:
             return code
-        return exit_codes.PIPE_CLOSED if gone else exit_codes.CRASH
+        return exit_codes.PIPE_CLOSED if is_pipe_closed else exit_codes.CRASH
 
 
-def _open_the_missing() -> None:
-    """Open those of descriptors 0 to 2 that are closed, or the next file would get such a number, and the output.
+def _reserve_standard_descriptors() -> None:
+    """Open /dev/null on any closed descriptor from 0 to 2, so that no other file gets that number and the output.
 
-    They are opened the wrong way round, so reading and writing still fail with `Bad file descriptor`.
+    Each is opened in the wrong direction, so reading and writing still fail with `Bad file descriptor`.
     """
     for descriptor, mode in ((0, os.O_WRONLY), (1, os.O_RDONLY), (2, os.O_RDONLY)):
         try:
@@ -93,7 +92,7 @@ def _open_the_missing() -> None:
             os.set_inheritable(descriptor, True)
 
 
-def _text(descriptor: _Descriptor, line_buffering: bool) -> io.TextIOWrapper:
+def _open_text_stream(descriptor: _TolerantWriter, line_buffering: bool) -> io.TextIOWrapper:
     """Return a text stream in the encoding of the locale; characters that it lacks are escaped."""
     encoding = getattr(sys.__stdout__ or sys.__stderr__, "encoding", None)
     binary = io.BufferedWriter(descriptor)

@@ -1,9 +1,9 @@
-"""What a command prints: notices to stderr, results to stdout, tables, and a progress bar.
+"""The output of commands: notices on stderr, results on stdout, tables, and a progress bar.
 
-Text may come from anybody's file, so it is escaped here, once: no markup, emoji, control character or command of a CI
-runner gets through. Colours are left out in a pipe and under NO_COLOR.
+Text may come from untrusted files, so it is escaped here, once: no markup, emoji, control character or CI runner
+command gets through. Colours are omitted in a pipe and under NO_COLOR.
 
-Not responsible for output that cannot be written (`streams`).
+Write errors are handled in `streams`.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
 _COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 _REFRESH_S = 0.25
-_NARROW = 12
+_MIN_COLUMN_WIDTH = 12
 """The width to which a column may shrink so that others stay whole."""
-_GAP = 2
+_COLUMN_GAP = 2
 
 _SURROGATES = "[\ud800-\udfff]"
 _NOT_PLAIN = "[\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\U000e0000-\U000e007f]"
@@ -62,7 +62,7 @@ def _has_styles(stream: TextIO) -> bool:
 
 
 def _print(text: str, *, stderr: bool = False, style: str = "") -> None:
-    """Print a line. Without styles to show, rich is not loaded: that would take longer than many a command."""
+    """Print a line. rich is imported only if styles are shown, since importing it takes longer than many commands."""
     stream = sys.stderr if stderr else sys.stdout
     if _has_styles(stream):
         console(stderr).print(text, style=style)
@@ -81,10 +81,10 @@ class Terminal:
         _print(escape.terminal(notice), stderr=True, style="dim")
 
     def error(self, message: str) -> None:
-        """Print the one line that says why a command ends without a result."""
+        """Print a one-line error message to stderr."""
         _print(escape.terminal(f"splitbrain: {one_line(message)}"), stderr=True)
 
-    def best_effort(self, what: str, step: Callable[[], None]) -> None:
+    def best_effort(self, label: str, step: Callable[[], None]) -> None:
         """Run a step that follows a verdict. If it fails, that is reported and the verdict stands."""
         try:
             step()
@@ -92,7 +92,7 @@ class Terminal:
             self.error(str(error))
         except Exception as error:  # noqa: BLE001 - see above
             reason = error.strerror if isinstance(error, OSError) and error.strerror else repr(error)
-            self.error(f"{what}: {reason}")
+            self.error(f"{label}: {reason}")
 
     def crash(self, error: BaseException) -> None:
         """Print the traceback of an unexpected exception."""
@@ -110,7 +110,7 @@ class Terminal:
 
         self._print_json(msgspec.json.encode(content))
 
-    def indented(self, document: bytes) -> None:
+    def pretty_json(self, document: bytes) -> None:
         """Print a JSON document, indented. Raises `msgspec.DecodeError` if it is not one."""
         import msgspec
 
@@ -140,9 +140,10 @@ class Terminal:
         colours: Mapping[str, str] | None = None,
         piped_width: int | None = None,
     ) -> None:
-        """Print rows under titles. Columns in `whole` are never cut or folded; on a terminal the others give way.
+        """Print a table. Columns named in `whole` are never cut or wrapped; on a terminal the others shrink instead.
 
-        In a pipe a row is one line, unless `piped_width` says where to fold. `colours` apply to whole cells, by text.
+        In a pipe each row is one line, unless `piped_width` sets a width to wrap at. `colours` maps a cell's text to
+        its style.
         """
         from rich.cells import cell_len
         from rich.table import Table
@@ -151,22 +152,22 @@ class Terminal:
         table = Table(box=None, pad_edge=False, header_style="bold")
         for title in titles:
             table.add_column(title, overflow="fold", no_wrap=title in whole)
-        shown = [[_lines_of(cell) for cell in row] for row in rows]
-        for row in shown:
+        escaped_rows = [[_escape_cell(cell) for cell in row] for row in rows]
+        for row in escaped_rows:
             table.add_row(*(Text("\n".join(cell), style=(colours or {}).get("\n".join(cell), "")) for cell in row))
         widths = [
-            max(cell_len(line) for line in [title, *(line for row in shown for line in row[column])])
+            max(cell_len(line) for line in [title, *(line for row in escaped_rows for line in row[column])])
             for column, title in enumerate(titles)
         ]
-        wide = console()
-        if wide.is_terminal:
+        output = console()
+        if output.is_terminal:
             pairs = zip(titles, widths, strict=True)
-            needed = sum(width if title in whole else min(width, _NARROW) for title, width in pairs)
-            width = max(wide.width, needed + _GAP * len(titles))
+            needed = sum(width if title in whole else min(width, _MIN_COLUMN_WIDTH) for title, width in pairs)
+            width = max(output.width, needed + _COLUMN_GAP * len(titles))
         else:
-            width = piped_width or sum(widths) + _GAP * len(titles)
-        wide.width = width
-        wide.print(table, soft_wrap=False)
+            width = piped_width or sum(widths) + _COLUMN_GAP * len(titles)
+        output.width = width
+        output.print(table, soft_wrap=False)
 
     @contextmanager
     def status(self, title: str) -> Iterator[Callable[[str], None]]:
@@ -176,7 +177,7 @@ class Terminal:
         def show(text: str) -> None:
             if sys.stderr.isatty():
                 width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
-                line = textwrap.shorten(escape.terminal(text), max(width - 1, _NARROW), placeholder=" ...")
+                line = textwrap.shorten(escape.terminal(text), max(width - 1, _MIN_COLUMN_WIDTH), placeholder=" ...")
                 print(f"\r{line}\x1b[K", end="", file=sys.stderr, flush=True)
 
         try:
@@ -211,7 +212,7 @@ class Terminal:
                 follower.join()
 
 
-def _lines_of(cell: Cell) -> list[str]:
+def _escape_cell(cell: Cell) -> list[str]:
     return [escape.terminal(line) for line in ((cell,) if isinstance(cell, str) else cell)]
 
 

@@ -82,7 +82,7 @@ def read_host_entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str
     if "=" in option:
         return [("", entry.strip()) for entry in option.split(",") if entry.strip()]
     try:
-        lines = untrusted_files.read(Path(option), most=_MAX_FILE_BYTES, follow=True).decode().splitlines()
+        lines = untrusted_files.read(Path(option), max_bytes=_MAX_FILE_BYTES, follow=True).decode().splitlines()
     except (BadRecord, ValueError) as error:
         reason = error.reason if isinstance(error, BadRecord) else error
         raise UsageError(f"--hosts {option}: {reason}; use a file, or a list such as {example}") from error

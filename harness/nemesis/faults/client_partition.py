@@ -1,16 +1,22 @@
-"""Client partitions: nodes still hear each other, but not their clients."""
+"""Client partitions: nodes can reach each other, but clients cannot reach them."""
 
 from __future__ import annotations
 
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, PacketFilter
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, filters_left, filters_lost
+from splitbrain.harness.nemesis.fault import (
+    Injection,
+    NodeFault,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+)
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 
-class ClientsCutOff(Injection, frozen=True):
+class ClientPartition(Injection, frozen=True):
     def describe(self) -> str:
         return f"clients from {', '.join(self.nodes)}"
 
@@ -21,26 +27,26 @@ class ClientsCutOff(Injection, frozen=True):
         await environment.cut_clients(())
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        """One packet of a client is enough, dropped anywhere: some of the nodes may have no clients."""
+        """One dropped client packet on any node is enough, since some of the nodes may have no clients."""
         dropped = observed.caught(self.nodes, PacketFilter.CUT_CLIENTS)
         return {"packets_dropped": dropped} if dropped and self.lost(observed) is None else None
 
     def lost(self, observed: Observations) -> str | None:
-        return filters_lost(self.nodes, observed.now, PacketFilter.CUT_CLIENTS)
+        return describe_missing_filters(self.nodes, observed.now, PacketFilter.CUT_CLIENTS)
 
     def remains(self, observed: Observations) -> str | None:
-        return filters_left(observed.now, PacketFilter.CUT_CLIENTS)
+        return describe_remaining_filters(observed.now, PacketFilter.CUT_CLIENTS)
 
 
 class ClientsFault(NodeFault, frozen=True, kw_only=True):
     name = "clients"
-    about = "drops packets to the node from everybody but its peers"
+    about = "drops all packets to the node except those from its peers"
     requires = "iptables and NET_ADMIN, or a private namespace"
-    proof = "packets of clients that were dropped"
+    proof = "dropped client packets"
     capability = Capability.CLIENTS
-    choices = {"target": WEIGHTS}
-    injection = ClientsCutOff
+    choices = {"target": TARGET_WEIGHTS}
+    injection = ClientPartition
     silences_nodes = True
 
-    def resolve(self, view: View, random: Random) -> ClientsCutOff:
-        return ClientsCutOff(choose(self.target, view, random))
+    def resolve(self, view: ClusterView, random: Random) -> ClientPartition:
+        return ClientPartition(choose_nodes(self.target, view, random))

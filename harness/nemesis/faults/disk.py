@@ -1,4 +1,4 @@
-"""Disks: slow or failing syncs, no space, wrong bits, and power failures that take what was not synced."""
+"""Disk faults: slow or failing fsync, a full disk, corrupted reads, and power failures that lose unsynced writes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, evidence_at, positive
+from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.parameters import time_ms
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),
@@ -32,7 +32,7 @@ _COUNTERS = {
     "corrupt": "misread",
     "fail-lose": "failed",
 }
-"""What the node's file layer counts while a disk fails in that way."""
+"""The counter of the node's file layer that proves each kind of fault."""
 
 _STOPS_NODES = ("fail", "full", "corrupt", "fail-lose")
 """A node exits at the first write that fails or is refused, and does not start on a damaged log."""
@@ -40,9 +40,10 @@ _STOPS_NODES = ("fail", "full", "corrupt", "fail-lose")
 _POWER_FAILURES = ("lose", "torn")
 """Syncs are slow until the power fails, or there would be little to lose."""
 
-_REFUSAL_NS = 800_000_000
-"""How long to wait for a refused write. Less than for evidence as such (`nemesis.controller`), so that a full disk is
-believed even if nothing was written that did not fit."""
+_REFUSED_WRITE_TIMEOUT_NS = 800_000_000
+"""How long to wait for a refused write. It is shorter than the evidence timeout of `nemesis.controller`, so that a full
+disk counts as proved even if every write still fitted.
+"""
 
 
 class FaultyDisks(Injection, frozen=True):
@@ -64,7 +65,7 @@ class FaultyDisks(Injection, frozen=True):
     async def undo(self, environment: FaultActions) -> None:
         async def repair(node: Node) -> None:
             if self.setting.volatile:
-                await environment.kill(node)  # what is not synced goes with the process
+                await environment.kill(node)  # unsynced writes are lost with the process
             if self.kind == "corrupt":
                 await environment.kill(node)  # it may be starting just now, and would exit after this
             await environment.set_disk(node, DiskSetting())
@@ -74,35 +75,36 @@ class FaultyDisks(Injection, frozen=True):
 
     def evidence(self, observed: Observations) -> Evidence | None:
         counter = _COUNTERS[self.kind]
-        counts = positive(
-            (node, observed.increase(node, lambda seen: getattr(seen.get(DiskCounts), counter))) for node in self.nodes
+        counts = nonzero_counts(
+            (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
+            for node in self.nodes
         )
         if self.kind == "full" and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
-            waited = observed.now.time_ns - observed.before.time_ns >= _REFUSAL_NS
+            waited = observed.now.time_ns - observed.before.time_ns >= _REFUSED_WRITE_TIMEOUT_NS
             is_full = not any(free.values()) and (counts or waited)
             return {"free_bytes": free, counter: counts} if is_full else None
-        return evidence_at(self.nodes, {counter: counts})
+        return build_node_evidence(self.nodes, {counter: counts})
 
     def remains(self, observed: Observations) -> str | None:
         full = [node for node, free in self._free_bytes(observed).items() if free == 0]
         return f"the disk of {', '.join(full)} is still full" if full else None
 
     def _free_bytes(self, observed: Observations) -> dict[Node, int]:
-        """Return the free space of those nodes that have a disk of their own."""
+        """Return the free space of those nodes that have a separate disk."""
         free = {node: observed.now.nodes[node].get(DiskCounts).free_bytes for node in self.nodes}
         return {node: size for node, size in free.items() if size is not None}
 
 
 class DiskFault(NodeFault, frozen=True, kw_only=True):
     name = "disk"
-    about = "makes syncs slow or fail, fills the disk, damages what is read, or loses unsynced writes with the process"
+    about = "slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes"
     requires = "the service's file layer; for `full`, where possible, a tmpfs for each node"
-    proof = "what the service's file layer delayed, failed, refused, held back or misread; no space left"
+    proof = "the file layer's counts of delayed, failed, refused, withheld or corrupted operations; no free space"
     capability = Capability.DISK
-    choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**WEIGHTS, "leader": 5, "one": 6}}
+    choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}
-    kind_of = {"delay": "slow"}
+    kind_by_parameter = {"delay": "slow"}
     injection = FaultyDisks
     # A node whose disk fails exits, and losing writes means killing it.
     holds_nodes = True
@@ -112,27 +114,27 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
     delay: float | None = None
 
     @classmethod
-    def conflict(cls, answers: Mapping[str, object]) -> str | None:
-        """Return why these answers contradict each other. Before a power failure syncs are slow as well."""
-        return None if answers.get("kind") in _POWER_FAILURES else super().conflict(answers)
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        """Return an error message if the options conflict. Power failures accept `delay`, as they also slow fsync."""
+        return None if request.get("kind") in _POWER_FAILURES else super().find_conflict(request)
 
     @classmethod
-    def needs_own_disk(cls, answers: Mapping[str, object]) -> bool:
-        return answers.get("kind", "full") == "full"
+    def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
+        return request.get("kind", "full") == "full"
 
-    def resolve(self, view: View, random: Random) -> FaultyDisks:
+    def resolve(self, view: ClusterView, random: Random) -> FaultyDisks:
         setting = _KINDS[self.kind]
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)
-        # A disk to which nobody writes would show nothing.
-        nodes = choose(self.target, view.following, random)
+        # A fault on a disk that receives no writes could not be proved.
+        nodes = choose_nodes(self.target, view.only_with_leader, random)
         if self.kind in _STOPS_NODES:
-            # Without a majority nobody writes either: the last of these nodes must still be able to vote in one.
-            nodes = _at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
+            # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
+            nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
         return FaultyDisks(nodes, self.kind, setting)
 
 
-def _at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
+def _sample_at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
     """Return the nodes, or `count` of them drawn at random if there are more."""
-    chosen = random.sample(nodes, count) if len(nodes) > count else nodes
-    return tuple(node for node in nodes if node in chosen)
+    selected = random.sample(nodes, count) if len(nodes) > count else nodes
+    return tuple(node for node in nodes if node in selected)

@@ -1,7 +1,7 @@
-"""Strikes: faults of a node right after something rare has happened there, as its trace tells.
+"""Triggered faults: a fault on one node, injected right after its trace shows a rare event.
 
-Faults at random times hardly ever meet the millisecond in which a node truncates its log or installs a snapshot. Not
-responsible for waiting for such a moment: that is `nemesis.trace_watcher`.
+Faults at random times almost never hit the millisecond in which a node truncates its log or installs a snapshot.
+`nemesis.trace_watcher` waits for such events.
 """
 
 from __future__ import annotations
@@ -15,77 +15,84 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import DiskCounts
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import Fault, Injection, Observations, filters_left, filters_lost
-from splitbrain.harness.nemesis.faults.packets import OldPackets
+from splitbrain.harness.nemesis.fault import (
+    Fault,
+    Injection,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+)
+from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
 from splitbrain.harness.nemesis.faults.pause import Paused
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import NothingToHit, View
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 
 
-class Moment(msgspec.Struct, frozen=True):
-    """How to strike after one kind of record.
+class TriggerPolicy(msgspec.Struct, frozen=True):
+    """How to inject faults after one kind of trace event.
 
-    `chance` is that a record is taken: some come at all nodes at once. `favoured` are the strikes that test most there.
-    After a strike, records of its kind are ignored for up to `rest_intervals`, or they would crowd out rarer ones.
+    `probability` is the chance that an event triggers a fault; some events occur on all nodes at once.
+    `preferred_kinds` are the faults most likely to expose a bug there. After a fault, events of this kind are ignored
+    for up to `cooldown_intervals`, or they would crowd out rarer ones.
     """
 
-    chance: float
-    favoured: tuple[str, ...]
-    rest_intervals: float
-    longest_s: float
+    probability: float
+    preferred_kinds: tuple[str, ...]
+    cooldown_intervals: float
+    max_duration_s: float
 
 
-class Sequel(msgspec.Struct, frozen=True):
-    """The strike that surely follows a node's next record of that kind."""
+class FollowUp(msgspec.Struct, frozen=True):
+    """A follow-up fault, which the node's next trace event of `event_kind` always triggers."""
 
-    record: str
-    strike: str
+    event_kind: str
+    fault_kind: str
 
 
 _ELECTION_S = 2.0
 """Enough for others to elect a leader. Most crashes are far shorter, so that the node is back in the same election."""
 
 _REBOOT_S = 0.1
-"""Where the node's recovery is what is tested, it need not stay down."""
+"""A short outage, for testing a node's recovery."""
 
 ANY: Final = "any"
-RARE: Final[Mapping[str, Moment]] = {
-    "truncate": Moment(0.7, ("sync", "kill"), 0, _REBOOT_S),
-    "config": Moment(0.2, ("cut", "cut", "kill"), 0.5, _ELECTION_S),
-    "snapshot_install": Moment(0.9, ("sync",), 0, _REBOOT_S),
-    "snapshot_save": Moment(0.2, ("kill", "replay", "replay"), 1, _REBOOT_S),
-    "become_leader": Moment(0.3, ("cut", "replay"), 1, _ELECTION_S),
-    "vote": Moment(0.3, ("replay",), 0.2, _ELECTION_S),
-    "boot": Moment(0.3, ("power", "replay"), 0.1, _REBOOT_S),
+RARE_EVENTS: Final[Mapping[str, TriggerPolicy]] = {
+    "truncate": TriggerPolicy(0.7, ("sync", "kill"), 0, _REBOOT_S),
+    "config": TriggerPolicy(0.2, ("cut", "cut", "kill"), 0.5, _ELECTION_S),
+    "snapshot_install": TriggerPolicy(0.9, ("sync",), 0, _REBOOT_S),
+    "snapshot_save": TriggerPolicy(0.2, ("kill", "replay", "replay"), 1, _REBOOT_S),
+    "become_leader": TriggerPolicy(0.3, ("cut", "replay"), 1, _ELECTION_S),
+    "vote": TriggerPolicy(0.3, ("replay",), 0.2, _ELECTION_S),
+    "boot": TriggerPolicy(0.3, ("power", "replay"), 0.1, _REBOOT_S),
 }
-"""The kinds of records that `ANY` means."""
+"""The kinds of trace events that `ANY` matches, with their policies."""
 
-SEQUELS: Final[Mapping[str, Sequel]] = {
-    # A killed node finds its unsynced writes in the page cache, and may take them for durable.
-    "kill": Sequel("boot", "power"),
+FOLLOW_UPS: Final[Mapping[str, FollowUp]] = {
+    # A killed node finds its unsynced writes in the page cache, and may treat them as durable.
+    "kill": FollowUp("boot", "power"),
     # Compaction may delete the entries that were replaced, and leave a log that begins with their replacement.
-    "truncate": Sequel("snapshot_save", "kill"),
+    "truncate": FollowUp("snapshot_save", "kill"),
 }
-"""By the strike or the record that they follow."""
+"""Follow-up faults, by the kind of triggered fault or trace event that arms them."""
 
-COMMON: Final = "commit"
-"""A record that comes even if nothing disturbs the cluster."""
+COMMON_EVENT: Final = "commit"
+"""A trace event that occurs even in an undisturbed cluster."""
 
-NAMED: Final = Moment(1, (), 0.25, _ELECTION_S)
-"""For the common record, and for one that the user asks for."""
+DEFAULT_POLICY: Final = TriggerPolicy(1, (), 0.25, _ELECTION_S)
+"""The policy for the common event, and for an event that the user specifies."""
 
-_MOST_STEPS = 5
-"""Installing a snapshot takes most: the old segment, the directory, the snapshot, the new segment, the directory."""
+_MAX_SYNC_STEPS = 5
+"""Installing a snapshot takes the most steps: old segment, directory, snapshot, new segment, directory."""
 
 _SYNC_S = 0.06
-"""How long a node gets to reach the step."""
+"""How long to wait for a node to reach the chosen fsync step."""
 
 _SLOW_SYNC_MS = 12.0
 _REPLAY_S = 0.001
 
 
-class Strike(Injection, frozen=True, tag_field="kind"):
-    """A fault of one node, `after_ms` after it has written a record of that kind."""
+class TriggeredInjection(Injection, frozen=True, tag_field="kind"):
+    """A fault on one node, injected `after_ms` after the node wrote a trace event of the kind `record`."""
 
     record: str
     after_ms: float
@@ -96,22 +103,22 @@ class Strike(Injection, frozen=True, tag_field="kind"):
 
     @property
     @abstractmethod
-    def _what(self) -> str: ...
+    def _effect(self) -> str: ...
 
     def __post_init__(self) -> None:
         if len(self.nodes) != 1:
-            raise ValueError("a strike hits one node")
+            raise ValueError("a triggered fault must have exactly one node")
 
     def describe(self) -> str:
-        return f"{self.node} {self._what}, {self.after_ms:.2f} ms after {self.record}"
+        return f"{self.node} {self._effect}, {self.after_ms:.2f} ms after {self.record}"
 
     def remains(self, observed: Observations) -> str | None:
         return None
 
 
-class Kill(Strike, frozen=True, tag="kill"):
+class Kill(TriggeredInjection, frozen=True, tag="kill"):
     @property
-    def _what(self) -> str:
+    def _effect(self) -> str:
         return "killed"
 
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
@@ -119,7 +126,7 @@ class Kill(Strike, frozen=True, tag="kill"):
         was_running = await self._crash(environment)
         if environment.members.is_vacant(self.node) or environment.member(self.node) != member:
             await self.undo(environment)
-            raise NothingToHit(f"{self.node} has left the cluster")
+            raise NoTargetError(f"{self.node} has left the cluster")
         return {self.node: was_running}
 
     async def _crash(self, environment: FaultActions) -> bool:
@@ -130,7 +137,7 @@ class Kill(Strike, frozen=True, tag="kill"):
             await environment.start(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        stalled = observed.increase(self.node, lambda seen: seen.get(DiskCounts).stalled)
+        stalled = observed.increase(self.node, lambda observation: observation.get(DiskCounts).stalled)
         was_hit = stalled or (observed.hit or {}).get(self.node)
         if not was_hit or observed.now.nodes[self.node].pid is not None or observed.listeners(self.node):
             return None
@@ -138,13 +145,15 @@ class Kill(Strike, frozen=True, tag="kill"):
 
 
 class PowerLoss(Kill, frozen=True, tag="power"):
-    """With a `step`, the power fails before that step of the node's syncs, or soon if the node does not get there."""
+    """A power failure. With a `step`, it occurs before that fsync step, or after a short wait if the node never gets
+    there.
+    """
 
     step: Annotated[int, msgspec.Meta(ge=0)] = 0
     sync_delay_ms: Annotated[float, msgspec.Meta(ge=0)] = 0.0
 
     @property
-    def _what(self) -> str:
+    def _effect(self) -> str:
         return f"loses power before step {self.step} of syncing" if self.step else "loses power"
 
     async def _crash(self, environment: FaultActions) -> bool:
@@ -161,14 +170,14 @@ class PowerLoss(Kill, frozen=True, tag="power"):
         await Kill.undo(self, environment)
 
 
-class Pause(Strike, frozen=True, tag="pause"):
+class Pause(TriggeredInjection, frozen=True, tag="pause"):
     @property
-    def _what(self) -> str:
+    def _effect(self) -> str:
         return "paused"
 
     async def apply(self, environment: FaultActions) -> None:
         if not await environment.pause(self.node):
-            raise NothingToHit(f"{self.node} is not running")
+            raise NoTargetError(f"{self.node} is not running")
 
     async def undo(self, environment: FaultActions) -> None:
         await environment.resume(self.node)
@@ -180,9 +189,9 @@ class Pause(Strike, frozen=True, tag="pause"):
         return Paused(self.nodes).remains(observed)
 
 
-class Isolation(Strike, frozen=True, tag="cut"):
+class Isolation(TriggeredInjection, frozen=True, tag="cut"):
     @property
-    def _what(self) -> str:
+    def _effect(self) -> str:
         return "cut off"
 
     async def apply(self, environment: FaultActions) -> None:
@@ -196,28 +205,28 @@ class Isolation(Strike, frozen=True, tag="cut"):
         return {"packets_dropped": dropped} if dropped else None
 
     def lost(self, observed: Observations) -> str | None:
-        return filters_lost([*observed.now.nodes], observed.now, PacketFilter.ISOLATE)
+        return describe_missing_filters([*observed.now.nodes], observed.now, PacketFilter.ISOLATE)
 
     def remains(self, observed: Observations) -> str | None:
-        return filters_left(observed.now, PacketFilter.ISOLATE)
+        return describe_remaining_filters(observed.now, PacketFilter.ISOLATE)
 
 
-class Replay(Strike, frozen=True, tag="replay"):
+class Replay(TriggeredInjection, frozen=True, tag="replay"):
     @property
-    def _what(self) -> str:
+    def _effect(self) -> str:
         return "gets old packets again"
 
     async def apply(self, environment: FaultActions) -> None:
-        await OldPackets(self.nodes, _REPLAY_S).apply(environment)
+        await ReplayedPackets(self.nodes, _REPLAY_S).apply(environment)
 
     async def undo(self, environment: FaultActions) -> None:
-        """Do nothing: they have arrived."""
+        """Do nothing: the packets have already been delivered."""
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        return OldPackets(self.nodes, _REPLAY_S).evidence(observed)
+        return ReplayedPackets(self.nodes, _REPLAY_S).evidence(observed)
 
 
-_STRIKES: Mapping[str, type[Kill | Isolation | Pause | Replay]] = {
+_INJECTION_BY_KIND: Mapping[str, type[Kill | Isolation | Pause | Replay]] = {
     "power": PowerLoss,
     "kill": Kill,
     "cut": Isolation,
@@ -228,11 +237,11 @@ _STRIKES: Mapping[str, type[Kill | Isolation | Pause | Replay]] = {
 
 class EventFault(Fault, frozen=True, kw_only=True):
     name = "events"
-    about = "crashes, cuts off or pauses a node right after something rare has happened there"
+    about = "crashes, isolates or pauses a node right after a rare event in its trace"
     requires = "nodes that write Raft traces"
-    proof = "the process is gone or stopped; syncs that were interrupted; packets that were dropped or replayed"
+    proof = "the process is gone or stopped; interrupted fsyncs; dropped or replayed packets"
     capability = Capability.KILL
-    needs = {
+    capability_by_kind = {
         "power": Capability.DISK,
         "sync": Capability.DISK,
         "cut": Capability.PARTITION,
@@ -241,7 +250,7 @@ class EventFault(Fault, frozen=True, kw_only=True):
     }
     choices = {
         "kind": {"kill": 1, "power": 2, "sync": 6, "cut": 2, "pause": 1, "replay": 2},
-        "record": {ANY: 1, **dict.fromkeys([*RARE, COMMON], 0)},
+        "record": {ANY: 1, **dict.fromkeys([*RARE_EVENTS, COMMON_EVENT], 0)},
     }
     holds_nodes = is_triggered = True
 
@@ -249,21 +258,21 @@ class EventFault(Fault, frozen=True, kw_only=True):
     record: str
 
     @classmethod
-    def recorded(cls, resolved: Mapping[str, object]) -> Injection:
-        strike: Strike = msgspec.convert(resolved, PowerLoss | Kill | Isolation | Pause | Replay)
-        return strike
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        injection: TriggeredInjection = msgspec.convert(resolved, PowerLoss | Kill | Isolation | Pause | Replay)
+        return injection
 
     @property
     def wants_leader(self) -> bool:
         return False
 
-    def resolve(self, view: View, random: Random) -> Strike:
-        seen = view.trigger
-        if seen is None or seen.node not in view.up:
-            raise NothingToHit("nothing has happened at a node that can be hit")
-        if self.kind == "cut" and set(view.running) <= {seen.node}:
-            raise NothingToHit("no two nodes are running that it would separate")
-        when = (seen.node,), seen.kind, seen.age_ms
-        if self.kind == "sync":  # while a slow one is under way, the node goes on writing
-            return PowerLoss(*when, random.randint(1, _MOST_STEPS), random.choice((0.0, _SLOW_SYNC_MS)))
-        return _STRIKES[self.kind](*when)
+    def resolve(self, view: ClusterView, random: Random) -> TriggeredInjection:
+        trigger = view.trigger
+        if trigger is None or trigger.node not in view.up:
+            raise NoTargetError("nothing has happened at a node that can be hit")
+        if self.kind == "cut" and set(view.running) <= {trigger.node}:
+            raise NoTargetError("no two nodes are running that it would separate")
+        common_fields = (trigger.node,), trigger.kind, trigger.age_ms
+        if self.kind == "sync":  # the node keeps writing during a slow fsync
+            return PowerLoss(*common_fields, random.randint(1, _MAX_SYNC_STEPS), random.choice((0.0, _SLOW_SYNC_MS)))
+        return _INJECTION_BY_KIND[self.kind](*common_fields)

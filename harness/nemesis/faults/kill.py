@@ -1,4 +1,4 @@
-"""Kills: processes die by SIGKILL, and are started again on the data they left."""
+"""Kills: processes are killed with SIGKILL, and later restarted with their existing data."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, evidence_of_processes
+from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, build_process_evidence
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 
 class Killed(Injection, frozen=True):
@@ -25,7 +25,7 @@ class Killed(Injection, frozen=True):
         hit = observed.hit or {}  # a process that had died just before was not killed by us
         pids = {node: observed.before.nodes[node].pid for node in self.nodes if hit.get(node)}
         gone = {node: pid for node, pid in pids.items() if pid and observed.now.nodes[node].pid is None}
-        return evidence_of_processes(gone, "killed", self.nodes, observed.older_listeners(self.nodes))
+        return build_process_evidence(gone, "killed", self.nodes, observed.older_listeners(self.nodes))
 
     def lost(self, observed: Observations) -> str | None:
         alive = [node for node in self.nodes if observed.now.nodes[node].pid is not None]
@@ -35,19 +35,19 @@ class Killed(Injection, frozen=True):
         return {"started": {node: observed.now.nodes[node].pid for node in self.nodes}}
 
     def remains(self, observed: Observations) -> str | None:
-        return None  # a node that exits when it is started has itself to blame: the recovery check says so
+        return None  # if a node exits after its restart, the system is at fault, and the recovery check reports it
 
 
 class KillFault(OutageFault, frozen=True, kw_only=True):
     name = "kill"
-    about = "kills the whole node (SIGKILL) and starts it again on the data it left"
-    proof = "the process is gone, and nobody listens on its port who was there before; afterwards there is a new one"
+    about = "kills all processes of the node (SIGKILL) and later restarts it with its existing data"
+    proof = "the process is gone, no older process listens on its port, and a new process runs afterwards"
     capability = Capability.KILL
-    # Less often the leader: a dead node shows nothing, and its death ends what other faults do to it.
-    choices = {"target": {**WEIGHTS, "leader": 5, "one": 6}}
+    # Target the leader less often: a dead node reveals no bugs, and killing it cuts short other faults on it.
+    choices = {"target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     injection = Killed
-    # Rarely, since other faults have little to show while several nodes are dead.
+    # Infrequent, since other faults reveal little while several nodes are dead.
     pace = (0.5, 1.5)
 
-    def resolve(self, view: View, random: Random) -> Killed:
-        return Killed(choose(self.target, view, random))
+    def resolve(self, view: ClusterView, random: Random) -> Killed:
+        return Killed(choose_nodes(self.target, view, random))

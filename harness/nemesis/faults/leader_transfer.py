@@ -1,4 +1,4 @@
-"""Transfers: the leader hands over to another node, as before maintenance."""
+"""Leadership transfer: the leader hands over to another node, as it would before maintenance."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import NothingToHit, View, choose
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
 
 
 class Transferred(Injection, frozen=True):
@@ -18,11 +18,11 @@ class Transferred(Injection, frozen=True):
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
         agreed = await environment.on_all(self.nodes, environment.members.transfer)
         if not any(agreed.values()):
-            raise NothingToHit(f"no leader agreed to hand over {self.describe()}")
+            raise NoTargetError(f"no leader agreed to hand over {self.describe()}")
         return agreed
 
     async def undo(self, environment: FaultActions) -> None:
-        """Do nothing: whoever leads may go on."""
+        """Do nothing: the current leader may remain leader."""
 
     def evidence(self, observed: Observations) -> Evidence | None:
         agreed = {node: True for node, has_agreed in (observed.hit or {}).items() if has_agreed}
@@ -35,9 +35,9 @@ class Transferred(Injection, frozen=True):
 
 class TransferFault(NodeFault, frozen=True, kw_only=True):
     name = "transfer"
-    about = "has the leader hand over to another node"
-    requires = "a system that can do so"
-    proof = "the leader's answer"
+    about = "transfers leadership to another node"
+    requires = "a system that supports leadership transfer"
+    proof = "the leader's reply"
     capability = Capability.TRANSFER
     choices = {"target": {"one": 4, "former-leader": 1, "behind": 1}}
     injection = Transferred
@@ -45,5 +45,5 @@ class TransferFault(NodeFault, frozen=True, kw_only=True):
     seen_in_status = True
     pace = (0.1, 0.9)
 
-    def resolve(self, view: View, random: Random) -> Transferred:
-        return Transferred(choose(self.target, view.without(view.now.leaders), random))
+    def resolve(self, view: ClusterView, random: Random) -> Transferred:
+        return Transferred(choose_nodes(self.target, view.without(view.now.leaders), random))

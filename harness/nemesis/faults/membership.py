@@ -1,8 +1,8 @@
-"""Membership: nodes leave the cluster, and new ones join it in their place.
+"""Membership changes: members leave the cluster, and new members replace them.
 
-A node that has left, or was lost, loses its data. Whoever joins in its place is a new member with a new name.
-There are no spare machines, so a `swap` first removes some members. New ones at their nodes then take the place of as
-many live members, in a single change.
+A node whose member has left or was lost loses its data. Its replacement is a new member with a new name. There are no
+spare machines, so a `swap` first removes some members. New members on those nodes then replace the same number of live
+members, in a single configuration change.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.environments.members import member_node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, positive
+from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, nonzero_counts
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import NothingToHit, View, choose
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.systems.cluster import ClusterObservation
 
 
@@ -22,30 +22,30 @@ class ChangedMembers(Injection, frozen=True):
     kind: str
 
     @property
-    def _coming(self) -> tuple[Node, ...]:
-        """The nodes that get new members while the fault is in force."""
+    def _joining(self) -> tuple[Node, ...]:
+        """The nodes that get new members while the fault is active."""
         return {"remove": (), "swap": self.nodes[len(self.nodes) // 2 :]}.get(self.kind, self.nodes)
 
     @property
-    def _going(self) -> tuple[Node, ...]:
-        return tuple(node for node in self.nodes if node not in self._coming)
+    def _leaving(self) -> tuple[Node, ...]:
+        return tuple(node for node in self.nodes if node not in self._joining)
 
     def describe(self) -> str:
         if self.kind == "swap":
-            return f"swap {', '.join(self._going)} for new members at {', '.join(self._coming)}"
+            return f"swap {', '.join(self._leaving)} for new members at {', '.join(self._joining)}"
         return f"{self.kind} {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> None:
         others = [node for node in environment.nodes if node not in self.nodes]
         needed = len(environment.nodes) // 2 + 1 if self.kind == "replace" else 1
         if len(others) < needed:
-            raise NothingToHit(f"{self.kind}: too few of {len(environment.nodes)} nodes would be left")
+            raise NoTargetError(f"{self.kind}: too few of {len(environment.nodes)} nodes would be left")
         if self.kind == "remove":
             environment.members.change(others)
         elif self.kind == "add":
             environment.members.change(others, environment.nodes)
         elif self.kind == "swap":
-            environment.members.change([*others, *self._going], [*others, *self._coming])
+            environment.members.change([*others, *self._leaving], [*others, *self._joining])
         else:
             await environment.on_all(self.nodes, environment.members.end)
             environment.members.change(environment.nodes)
@@ -54,15 +54,15 @@ class ChangedMembers(Injection, frozen=True):
         environment.members.change(environment.nodes)
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        members = _members(observed.now)
-        ended = {node: pid for node in self.nodes if (pid := _ended(node, observed))}
+        members = _reported_members(observed.now)
+        ended = {node: pid for node in self.nodes if (pid := _replaced_pid(node, observed))}
         gone = {
             node: ended[node]
-            for node in self._going
+            for node in self._leaving
             if node in ended and node not in members and observed.now.nodes[node].pid is None
         }
-        applied = _applied(
-            observed.now, {node: members[node] for node in self._coming if node in members.keys() & ended}
+        applied = _applied_counts(
+            observed.now, {node: members[node] for node in self._joining if node in members.keys() & ended}
         )
         if not members or len(gone) + len(applied) < len(self.nodes):
             return None
@@ -70,23 +70,23 @@ class ChangedMembers(Injection, frozen=True):
         return {**proof, "members": tuple(members.values())}
 
     def undo_evidence(self, observed: Observations) -> Evidence:
-        return {"members_after": tuple(_members(observed.now).values())}
+        return {"members_after": tuple(_reported_members(observed.now).values())}
 
     def remains(self, observed: Observations) -> str | None:
-        members = _members(observed.now)
+        members = _reported_members(observed.now)
         if members.keys() != observed.now.nodes.keys():
             return f"the members are {', '.join(members.values()) or 'unknown'}"
-        idle = [node for node in self.nodes if node not in _applied(observed.now, members)]
+        idle = [node for node in self.nodes if node not in _applied_counts(observed.now, members)]
         return f"{', '.join(idle)} has not applied anything yet" if idle else None
 
 
-def _ended(node: Node, observed: Observations) -> int | None:
-    """Return the process that ran at the node before the fault, if its member has ended since."""
+def _replaced_pid(node: Node, observed: Observations) -> int | None:
+    """Return the pid that the node had before the fault if its member has changed since, else None."""
     before, now = observed.before.nodes[node], observed.now.nodes[node]
     return None if before.member == now.member else before.pid
 
 
-def _members(observed: ClusterObservation) -> dict[Node, str]:
+def _reported_members(observed: ClusterObservation) -> dict[Node, str]:
     """Return the member at each node, as the leader reports it; none if no node leads, or during a change."""
     leading = [status for status in observed.statuses.values() if status.leads]
     names = max(leading, key=lambda status: status.term).members if leading else ()
@@ -94,10 +94,10 @@ def _members(observed: ClusterObservation) -> dict[Node, str]:
     return members if len(members) == len(names) else {}
 
 
-def _applied(observed: ClusterObservation, members: Mapping[Node, str]) -> dict[Node, int]:
+def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -> dict[Node, int]:
     """Return how many entries these members have applied, without those that do not answer or have applied none."""
     statuses = {node: observed.statuses.get(node) for node in members}
-    return positive(
+    return nonzero_counts(
         (node, status.applied)
         for node, status in statuses.items()
         if status is not None and status.member == members[node]
@@ -106,8 +106,8 @@ def _applied(observed: ClusterObservation, members: Mapping[Node, str]) -> dict[
 
 class MembershipFault(NodeFault, frozen=True, kw_only=True):
     name = "membership"
-    about = "removes a node from the cluster and adds a new one in its place, or swaps two at once"
-    requires = "a system whose members can change"
+    about = "removes a member from the cluster and adds a replacement, or swaps two members at once"
+    requires = "a system that supports membership changes"
     proof = "the members that the leader reports; entries that the new member has applied"
     capability = Capability.MEMBERSHIP
     choices = {
@@ -123,11 +123,11 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
 
     kind: str
 
-    def resolve(self, view: View, random: Random) -> ChangedMembers:
-        nodes = choose(self.target, view, random)
+    def resolve(self, view: ClusterView, random: Random) -> ChangedMembers:
+        nodes = choose_nodes(self.target, view, random)
         if self.kind == "swap":
             count = min(2, (len(view.nodes) - 1) // 2, len(view.up) // 2)
             if not count:
-                raise NothingToHit("swap: needs three nodes, two of them up")
+                raise NoTargetError("swap: needs three nodes, two of them up")
             nodes = (nodes[0], *random.sample(view.without(nodes[:1]).up, 2 * count - 1))
         return ChangedMembers(nodes, self.kind)

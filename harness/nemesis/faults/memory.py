@@ -1,4 +1,4 @@
-"""Memory pressure: another process on the node's machine takes memory and keeps using it."""
+"""Memory pressure: another process on the node's machine allocates memory and keeps it resident."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from splitbrain.harness.environments.base import Capability, FaultActions
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations
 from splitbrain.harness.nemesis.parameters import size_megabytes
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
-_ENOUGH = 0.9
-"""The share of the requested memory that must be taken before the fault counts."""
+_MIN_ALLOCATED_FRACTION = 0.9
+"""The fraction of the requested memory that must be allocated for the fault to count as proved."""
 
 
-class MemoryTaken(Injection, frozen=True):
+class MemoryPressure(Injection, frozen=True):
     megabytes: float
 
     def describe(self) -> str:
@@ -28,31 +28,37 @@ class MemoryTaken(Injection, frozen=True):
         await environment.on_all(self.nodes, lambda node: environment.consume_memory(node, 0))
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        taken = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}
-        return {"megabytes": taken} if min(taken.values()) >= round(self.megabytes) * _ENOUGH else None
+        allocated = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}
+        return (
+            {"megabytes": allocated}
+            if min(allocated.values()) >= round(self.megabytes) * _MIN_ALLOCATED_FRACTION
+            else None
+        )
 
     def lost(self, observed: Observations) -> str | None:
-        taken = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}
-        freed = [node for node, megabytes in taken.items() if megabytes < round(self.megabytes) * _ENOUGH]
+        allocated = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}
+        freed = [
+            node for node, megabytes in allocated.items() if megabytes < round(self.megabytes) * _MIN_ALLOCATED_FRACTION
+        ]
         return f"memory is not taken any more beside {', '.join(freed)}" if freed else None
 
     def remains(self, observed: Observations) -> str | None:
-        short = [node for node in self.nodes if observed.now.nodes[node].get(MemoryUse).megabytes]
-        return f"memory is still taken beside {', '.join(short)}" if short else None
+        under_pressure = [node for node in self.nodes if observed.now.nodes[node].get(MemoryUse).megabytes]
+        return f"memory is still taken beside {', '.join(under_pressure)}" if under_pressure else None
 
 
 class MemoryFault(NodeFault, frozen=True, kw_only=True):
     name = "memory"
-    about = "takes memory of the node's machine and keeps using it"
-    requires = "memory to spare"
-    proof = "the resident memory of the process beside the node"
+    about = "allocates memory on the node's machine and keeps it resident"
+    requires = "spare memory"
+    proof = "the resident memory of the allocating process"
     capability = Capability.MEMORY
     may_break = "other programs on the machine, if it cannot spare the memory"
-    choices = {"target": WEIGHTS}
-    parameters = {"size": size_megabytes("128M", most=16 * 1024)}
-    injection = MemoryTaken
+    choices = {"target": TARGET_WEIGHTS}
+    parameters = {"size": size_megabytes("128M", maximum=16 * 1024)}
+    injection = MemoryPressure
 
-    size: float = parameters["size"].usual
+    size: float = parameters["size"].default
 
-    def resolve(self, view: View, random: Random) -> MemoryTaken:
-        return MemoryTaken(choose(self.target, view, random), self.size)
+    def resolve(self, view: ClusterView, random: Random) -> MemoryPressure:
+        return MemoryPressure(choose_nodes(self.target, view, random), self.size)

@@ -1,4 +1,4 @@
-"""Packets: what a node receives from its peers is late, out of order, duplicated, slow or lost; or it comes again."""
+"""Packet faults: traffic from a node's peers is delayed, reordered, duplicated, throttled, dropped or replayed."""
 
 from __future__ import annotations
 
@@ -12,10 +12,17 @@ import msgspec
 from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, filters_left, filters_lost, positive
+from splitbrain.harness.nemesis.fault import (
+    Injection,
+    NodeFault,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+    nonzero_counts,
+)
 from splitbrain.harness.nemesis.parameters import rate_kbit, share, time_ms
-from splitbrain.harness.nemesis.record import Evidence, with_unseen
-from splitbrain.harness.nemesis.targets import WEIGHTS, NothingToHit, View, choose
+from splitbrain.harness.nemesis.record import Evidence, with_unproved_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 
 _KINDS: Mapping[str, Traffic] = {
     "delay": Traffic(delay_ms=50.0, jitter_ms=10.0),
@@ -24,10 +31,10 @@ _KINDS: Mapping[str, Traffic] = {
     "reorder": Traffic(delay_ms=50.0, reorder=0.25),
     "rate": Traffic(rate_kbit=1000.0),
 }
-"""The defaults of each kind. Jepsen's `net` has the same, but for `duplicate` and `reorder`: 20 %."""
+"""The defaults of each kind. They match Jepsen's `net`, except that Jepsen uses 20 % for `duplicate` and `reorder`."""
 
 
-_BEARABLE_MS = 100
+_MAX_TOLERABLE_DELAY_MS = 100
 _REPLAY = "replay"
 _REPLAY_S = 1.0
 
@@ -37,16 +44,16 @@ class ShapedTraffic(Injection, frozen=True):
     traffic: Traffic
 
     @property
-    def _fates(self) -> list[str]:
-        """Return what must happen to some packets before the fault is proven."""
+    def _expected_effects(self) -> list[str]:
+        """The effects that some packets must show for the fault to be proved."""
         traffic = self.traffic
-        fates = {
+        effects = {
             "delayed": traffic.delay_ms or traffic.rate_kbit,
             "dropped": traffic.loss,
             "duplicated": traffic.duplicate,
             "reordered": traffic.reorder,
         }
-        return [fate for fate, size in fates.items() if size]
+        return [effect for effect, size in effects.items() if size]
 
     def describe(self) -> str:
         words = ", ".join(f"{name} {size:g}" for name, size in asdict(self.traffic).items() if size)
@@ -59,29 +66,34 @@ class ShapedTraffic(Injection, frozen=True):
         await environment.shape({})
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        """Return how many packets met each fate. There must be some of each, and each node's filter must catch some.
+        """Return the number of packets with each effect. Every effect must occur, and every node's filter must match
+        packets.
 
-        Not some of each at every node: of the few packets that a node gets in a short time, none may be overtaken.
+        An effect need not occur on every node: a node gets few packets in a short time, and possibly none is reordered.
         """
-        met = {
-            f"packets_{fate}": positive((node, _count(observed, node, fate)) for node in self.nodes)
-            for fate in self._fates
+        counts = {
+            f"packets_{effect}": nonzero_counts((node, _count_packets(observed, node, effect)) for node in self.nodes)
+            for effect in self._expected_effects
         }
-        caught = observed.caught(self.nodes, PacketFilter.SHAPE) if all(met.values()) else {}
-        return with_unseen(met, [node for node in self.nodes if node not in caught]) if any(met.values()) else None
+        caught = observed.caught(self.nodes, PacketFilter.SHAPE) if all(counts.values()) else {}
+        return (
+            with_unproved_nodes(counts, [node for node in self.nodes if node not in caught])
+            if any(counts.values())
+            else None
+        )
 
     def lost(self, observed: Observations) -> str | None:
         needs_queue = self.traffic != Traffic(loss=self.traffic.loss)
         idle = [node for node in self.nodes if needs_queue and not observed.now.nodes[node].get(QueueCounts).running]
         if idle:
             return f"the queue of {', '.join(idle)} is gone"
-        return filters_lost(self.nodes, observed.now, PacketFilter.SHAPE)
+        return describe_missing_filters(self.nodes, observed.now, PacketFilter.SHAPE)
 
     def remains(self, observed: Observations) -> str | None:
-        return filters_left(observed.now, PacketFilter.SHAPE)
+        return describe_remaining_filters(observed.now, PacketFilter.SHAPE)
 
 
-class OldPackets(Injection, frozen=True):
+class ReplayedPackets(Injection, frozen=True):
     """Packets that peers and clients sent to the nodes in the last seconds arrive once more, within `replay_s`."""
 
     replay_s: Annotated[float, msgspec.Meta(ge=0)]
@@ -92,25 +104,25 @@ class OldPackets(Injection, frozen=True):
     async def apply(self, environment: FaultActions) -> None:
         have_any = await environment.on_all(self.nodes, lambda node: environment.replay(node, self.replay_s))
         if not any(have_any.values()):
-            raise NothingToHit("no packets were sent there lately")
+            raise NoTargetError("no packets were sent there lately")
 
     async def undo(self, environment: FaultActions) -> None:
-        """Do nothing: what is on its way arrives."""
+        """Do nothing: packets that are in flight are still delivered."""
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        replayed = positive((node, _count(observed, node, "replayed")) for node in self.nodes)
+        replayed = nonzero_counts((node, _count_packets(observed, node, "replayed")) for node in self.nodes)
         return {"packets_replayed": replayed} if replayed else None
 
     def remains(self, observed: Observations) -> str | None:
         return None
 
 
-def _count(observed: Observations, node: Node, fate: str) -> int:
-    """Return how many packets met that fate. Without a queue, all that the filter caught were dropped."""
+def _count_packets(observed: Observations, node: Node, effect: str) -> int:
+    """Return how many packets showed the effect. Without a queue, every packet that the filter matched was dropped."""
     now = observed.now.nodes.get(node)
-    if fate == "dropped" and now is not None and not now.get(QueueCounts).running:
-        return observed.increase(node, lambda seen: seen.caught.get(PacketFilter.SHAPE, 0))
-    return observed.increase(node, lambda seen: getattr(seen.get(QueueCounts), fate))
+    if effect == "dropped" and now is not None and not now.get(QueueCounts).running:
+        return observed.increase(node, lambda observation: observation.caught.get(PacketFilter.SHAPE, 0))
+    return observed.increase(node, lambda observation: getattr(observation.get(QueueCounts), effect))
 
 
 class PacketsFault(NodeFault, frozen=True, kw_only=True):
@@ -119,12 +131,12 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
     requires = "iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel"
     proof = "packets that each node's filter dropped, or that its queue delayed, duplicated or reordered"
     capability = Capability.PACKET_QUEUE
-    needs = {
+    capability_by_kind = {
         "loss": Capability.PACKET_LOSS,
         "duplicate": Capability.PACKET_DUPLICATE,
         _REPLAY: Capability.PACKET_REPLAY,
     }
-    choices = {"kind": dict.fromkeys([*_KINDS, _REPLAY], 1), "target": {**WEIGHTS, "all": 10}}
+    choices = {"kind": dict.fromkeys([*_KINDS, _REPLAY], 1), "target": {**TARGET_WEIGHTS, "all": 10}}
     parameters = {
         "delay": time_ms("50ms"),
         "jitter": time_ms("10ms"),
@@ -133,7 +145,7 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         "reorder": share("25%"),
         "rate": rate_kbit("1mbit"),
     }
-    kind_of = {**{kind: kind for kind in _KINDS}, "jitter": "delay"}
+    kind_by_parameter = {**{kind: kind for kind in _KINDS}, "jitter": "delay"}
     needs_peers = True
 
     kind: str
@@ -145,28 +157,28 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
     rate: float | None = None
 
     @classmethod
-    def recorded(cls, resolved: Mapping[str, object]) -> Injection:
-        return msgspec.convert(resolved, OldPackets if "replay_s" in resolved else ShapedTraffic)
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        return msgspec.convert(resolved, ReplayedPackets if "replay_s" in resolved else ShapedTraffic)
 
     @classmethod
-    def conflict(cls, answers: Mapping[str, object]) -> str | None:
-        """Return why these answers contradict each other. Kinds may be combined; jitter is limited by the delay."""
-        if answers.get("kind") == _REPLAY:
-            return super().conflict(answers)
-        if "jitter" not in answers:
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        """Return an error message if the options conflict. Kinds may be combined; jitter must not exceed the delay."""
+        if request.get("kind") == _REPLAY:
+            return super().find_conflict(request)
+        if "jitter" not in request:
             return None
-        fault = cls.requested({"target": "one", **answers})
+        fault = cls.from_request({"target": "one", **request})
         too_much = fault.jitter is not None and fault.jitter > fault._delay_ms
         return f"jitter must not exceed the delay, which is {fault._delay_ms:g} ms" if too_much else None
 
     takes_minority = False
 
     @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
-        """Return whether packets are only late, and much less than any election takes."""
-        parameters = answers.keys() - {"kind", "target"}
-        fault = cls.requested({"target": "one", **answers}) if answers.get("kind") == "delay" else None
-        return fault is not None and parameters <= {"delay", "jitter"} and fault._delay_ms <= _BEARABLE_MS
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        """Return whether packets are only delayed, and by much less than any election timeout."""
+        parameters = request.keys() - {"kind", "target"}
+        fault = cls.from_request({"target": "one", **request}) if request.get("kind") == "delay" else None
+        return fault is not None and parameters <= {"delay", "jitter"} and fault._delay_ms <= _MAX_TOLERABLE_DELAY_MS
 
     @property
     def _delay_ms(self) -> float:
@@ -175,18 +187,22 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
     @property
     def _traffic(self) -> Traffic:
         """Return the defaults of the kind, with the given parameters."""
-        usual = _KINDS[self.kind]
-        given = {
+        defaults = _KINDS[self.kind]
+        overrides = {
             "delay_ms": self.delay,
-            "jitter_ms": min(usual.jitter_ms if self.jitter is None else self.jitter, self._delay_ms),
+            "jitter_ms": min(defaults.jitter_ms if self.jitter is None else self.jitter, self._delay_ms),
             "loss": self.loss,
             "duplicate": self.duplicate,
             "reorder": self.reorder,
             "rate_kbit": self.rate,
         }
-        return replace(usual, **{name: size for name, size in given.items() if size is not None})
+        return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
 
-    def resolve(self, view: View, random: Random) -> Injection:
-        # A node that no packet reaches would show nothing.
-        nodes = choose(self.target, view.hearing, random)
-        return OldPackets(nodes, _REPLAY_S) if self.kind == _REPLAY else ShapedTraffic(nodes, self.kind, self._traffic)
+    def resolve(self, view: ClusterView, random: Random) -> Injection:
+        # The fault could not be proved on a node that no packet reaches.
+        nodes = choose_nodes(self.target, view.only_reachable, random)
+        return (
+            ReplayedPackets(nodes, _REPLAY_S)
+            if self.kind == _REPLAY
+            else ShapedTraffic(nodes, self.kind, self._traffic)
+        )

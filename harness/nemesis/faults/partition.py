@@ -7,21 +7,28 @@ from functools import partial
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
-from splitbrain.harness.nemesis.fault import Fault, Injection, Observations, filters_left, filters_lost, positive
+from splitbrain.harness.nemesis.fault import (
+    Fault,
+    Injection,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+    nonzero_counts,
+)
 from splitbrain.harness.nemesis.grudges import SHAPES, describe
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, NothingToHit, View
+from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, ClusterView, NoTargetError
 
 
-class Cut(Injection, frozen=True):
+class Partition(Injection, frozen=True):
     """`drops` is the grudge: for each of its nodes the peers whose packets it drops."""
 
     drops: Mapping[Node, tuple[Node, ...]]
 
     @staticmethod
-    def along(grudge: Grudge) -> Cut:
+    def from_grudge(grudge: Grudge) -> Partition:
         """Return the partition of that grudge, in an order that does not depend on hashes."""
-        return Cut(tuple(sorted(grudge)), {node: tuple(sorted(grudge[node])) for node in sorted(grudge)})
+        return Partition(tuple(sorted(grudge)), {node: tuple(sorted(grudge[node])) for node in sorted(grudge)})
 
     @property
     def grudge(self) -> Grudge:
@@ -41,12 +48,16 @@ class Cut(Injection, frozen=True):
         await environment.heal()
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        """Probes show that every link is cut. But somebody must feel it: one packet of the system, anywhere.
+        """Require probes to show that every link is cut, and at least one packet of the system to be dropped on any
+        node.
 
-        Not one at each node, since many links carry nothing: followers of Raft, say, do not talk to each other.
+        A dropped packet is not required on each node, since many links are idle: Raft followers do not talk to each
+        other.
         """
         links, dropped = self.cut_links, observed.caught(self.nodes, PacketFilter.CUT)
-        probes = positive((node, observed.increase(node, lambda seen: seen.probes)) for node in self.nodes)
+        probes = nonzero_counts(
+            (node, observed.increase(node, lambda observation: observation.probes)) for node in self.nodes
+        )
         if observed.now.heard & links or not dropped or {*dropped, *probes} != set(self.nodes):
             return None
         heard = {"heard_before": len(observed.before.heard & links), "heard": 0, "dropped": probes}
@@ -54,19 +65,19 @@ class Cut(Injection, frozen=True):
 
     def lost(self, observed: Observations) -> str | None:
         leaks = ", ".join(f"{node} hears {source}" for source, node in sorted(observed.now.heard & self.cut_links))
-        return filters_lost(self.nodes, observed.now, PacketFilter.CUT) or leaks or None
+        return describe_missing_filters(self.nodes, observed.now, PacketFilter.CUT) or leaks or None
 
     def remains(self, observed: Observations) -> str | None:
-        return filters_left(observed.now, PacketFilter.CUT)
+        return describe_remaining_filters(observed.now, PacketFilter.CUT)
 
 
-_AROUND_LEADER = ("one-link", "bridge")
+_LEADER_LINK_SHAPES = ("one-link", "bridge")
 """Shapes that cut links which only a leader uses all the time."""
 
-_DRAWS = 200
-"""How often to draw a shape before giving up on cutting a link that is in use."""
+_MAX_ATTEMPTS = 200
+"""How many random grudges to try before giving up on cutting a link that is in use."""
 
-_LEAVE_A_MAJORITY = ("one", "minority-third", "leader", "leader-in-minority", "one-way", "deaf-leader")
+_MINORITY_SHAPES = ("one", "minority-third", "leader", "leader-in-minority", "one-way", "deaf-leader")
 
 
 class PartitionFault(Fault, frozen=True, kw_only=True):
@@ -75,44 +86,44 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     requires = "iptables and NET_ADMIN, or a private namespace"
     proof = "packets of the system that were dropped; probes that no longer arrive"
     capability = Capability.PARTITION
-    # Mostly the leader alone, since that is how stale reads and lost writes come about.
+    # Mostly isolate the leader, since that is what causes stale reads and lost writes.
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
-    at_followers = {"shape": "leader-in-majority"}
-    injection = Cut
+    follower_choices = {"shape": "leader-in-majority"}
+    injection = Partition
     needs_peers = True
     follows_traffic = True
-    # Short and often: a partition shows most just after it begins, while the old leader does not know yet.
+    # Short and frequent: a partition reveals most just after it begins, before the old leader notices.
     pace = (1 / 3, 1 / 6)
 
     shape: str
 
     @property
     def wants_leader(self) -> bool:
-        return self.shape in (LEADER, DEAF_LEADER, *_AROUND_LEADER)
+        return self.shape in (LEADER, DEAF_LEADER, *_LEADER_LINK_SHAPES)
 
     @classmethod
-    def is_bearable(cls, answers: Mapping[str, object]) -> bool:
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
         """Return whether at most a minority is cut off."""
-        return answers.get("shape") in _LEAVE_A_MAJORITY
+        return request.get("shape") in _MINORITY_SHAPES
 
-    def resolve(self, view: View, random: Random) -> Cut:
-        grudge = self._draw(view, random)
+    def resolve(self, view: ClusterView, random: Random) -> Partition:
+        grudge = self._choose_grudge(view, random)
         if not grudge:
-            raise NothingToHit(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")
-        cut = Cut.along(grudge)
+            raise NoTargetError(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")
+        cut = Partition.from_grudge(grudge)
         if not any({*link} <= {*view.running} for link in cut.cut_links):
-            raise NothingToHit("no two nodes are running that it would separate")
+            raise NoTargetError("no two nodes are running that it would separate")
         return cut
 
-    def _draw(self, view: View, random: Random) -> Grudge:
+    def _choose_grudge(self, view: ClusterView, random: Random) -> Grudge:
         """Return a grudge of this shape, if possible one that cuts a link which was seen in use."""
-        draw = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
-        if view.talking is None:
-            return draw()
-        used = {link for link in view.talking if {*link} <= {*view.running}}
-        for _ in range(_DRAWS if used else 0):
-            if Cut.along(grudge := draw()).cut_links & used:
+        random_grudge = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
+        if view.active_links is None:
+            return random_grudge()
+        used = {link for link in view.active_links if {*link} <= {*view.running}}
+        for _ in range(_MAX_ATTEMPTS if used else 0):
+            if Partition.from_grudge(grudge := random_grudge()).cut_links & used:
                 return grudge
-        if self.shape in _AROUND_LEADER:
-            raise NothingToHit(f"{self.shape} would separate no two nodes that were seen to talk")
-        return draw()
+        if self.shape in _LEADER_LINK_SHAPES:
+            raise NoTargetError(f"{self.shape} would separate no two nodes that were seen to talk")
+        return random_grudge()

@@ -6,9 +6,9 @@ from random import Random
 
 from splitbrain.harness.agent.measurements import PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions
-from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, evidence_of_processes
+from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, build_process_evidence
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 
 class Paused(Injection, frozen=True):
@@ -24,8 +24,11 @@ class Paused(Injection, frozen=True):
     def evidence(self, observed: Observations) -> Evidence | None:
         now = observed.now.nodes
         stopped = {node: now[node].pid for node in self.nodes if now[node].paused}
-        awake = {node: [one for one in now[node].get(PortUse).listeners if not one.is_stopped] for node in self.nodes}
-        return evidence_of_processes(stopped, "stopped", self.nodes, awake)
+        unstopped = {
+            node: [listener for listener in now[node].get(PortUse).listeners if not listener.is_stopped]
+            for node in self.nodes
+        }
+        return build_process_evidence(stopped, "stopped", self.nodes, unstopped)
 
     def lost(self, observed: Observations) -> str | None:
         running = [node for node in self.nodes if not observed.now.nodes[node].paused]
@@ -38,11 +41,11 @@ class Paused(Injection, frozen=True):
 
 class PauseFault(OutageFault, frozen=True, kw_only=True):
     name = "pause"
-    about = "stops the whole node (SIGSTOP) and continues it later"
-    proof = "the kernel reports them as stopped, and everybody who listens on its port"
+    about = "pauses all processes of the node (SIGSTOP) and resumes them later"
+    proof = "the kernel reports the node's process, and every process that listens on its port, as stopped"
     capability = Capability.PAUSE
-    choices = {"target": WEIGHTS}
+    choices = {"target": TARGET_WEIGHTS}
     injection = Paused
 
-    def resolve(self, view: View, random: Random) -> Paused:
-        return Paused(choose(self.target, view, random))
+    def resolve(self, view: ClusterView, random: Random) -> Paused:
+        return Paused(choose_nodes(self.target, view, random))

@@ -1,4 +1,4 @@
-"""Restarts: processes die by SIGKILL and are back at once, within the same election."""
+"""Restarts: processes are killed with SIGKILL and restarted immediately, so they return within the same election."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, evidence_of_processes
+from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, build_process_evidence
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 
 class Restarted(Injection, frozen=True):
@@ -29,7 +29,7 @@ class Restarted(Injection, frozen=True):
     def evidence(self, observed: Observations) -> Evidence | None:
         pids = {node: (observed.before.nodes[node].pid, observed.now.nodes[node].pid) for node in self.nodes}
         new = {node: pid for node, (old, pid) in pids.items() if (observed.hit or {}).get(node) and old != pid}
-        return evidence_of_processes(new, "started", self.nodes, observed.older_listeners(self.nodes))
+        return build_process_evidence(new, "started", self.nodes, observed.older_listeners(self.nodes))
 
     def remains(self, observed: Observations) -> str | None:
         return None
@@ -37,14 +37,14 @@ class Restarted(Injection, frozen=True):
 
 class RestartFault(NodeFault, frozen=True, kw_only=True):
     name = "restart"
-    about = "kills the whole node (SIGKILL) and starts it again at once; all nodes once more before the last reads"
-    proof = "there is a new process, and nobody listens on its port who was there before"
+    about = "kills the node (SIGKILL) and restarts it immediately; also restarts all nodes before the final reads"
+    proof = "there is a new process, and no older process listens on the node's port"
     capability = Capability.KILL
-    choices = {"target": {**WEIGHTS, "all": 3}}
+    choices = {"target": {**TARGET_WEIGHTS, "all": 3}}
     injection = Restarted
     holds_nodes = is_momentary = True
     pace = (0.1, 1.4)
     closing = {"target": "all"}
 
-    def resolve(self, view: View, random: Random) -> Restarted:
-        return Restarted(choose(self.target, view, random))
+    def resolve(self, view: ClusterView, random: Random) -> Restarted:
+        return Restarted(choose_nodes(self.target, view, random))

@@ -9,16 +9,16 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import CpuQuota, Slowdown
 from splitbrain.harness.environments.base import Capability, FaultActions
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, positive
+from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, nonzero_counts
 from splitbrain.harness.nemesis.parameters import share, time_ms
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import WEIGHTS, View, choose
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
-_ENOUGH = 0.5
-"""The part of the requested share for which a node must be seen stopped: a period has only a few samples."""
+_MIN_OBSERVED_FRACTION = 0.5
+"""The fraction of the requested stop time that must be observed. It is low because a period has only a few samples."""
 
 
-class StoppedByTurns(Injection, frozen=True):
+class DutyCycle(Injection, frozen=True):
     """The process is stopped for a share of every 100 ms."""
 
     share: float
@@ -34,10 +34,10 @@ class StoppedByTurns(Injection, frozen=True):
 
     def evidence(self, observed: Observations) -> Evidence | None:
         shares = {node: observed.now.nodes[node].get(Slowdown).stopped_share for node in self.nodes}
-        return {"stopped_share": shares} if min(shares.values()) >= self.share * _ENOUGH else None
+        return {"stopped_share": shares} if min(shares.values()) >= self.share * _MIN_OBSERVED_FRACTION else None
 
     def lost(self, observed: Observations) -> str | None:
-        if self.share <= _ENOUGH:  # short stops may fall between two samples
+        if self.share <= _MIN_OBSERVED_FRACTION:  # short stops may fall between two samples
             return None
         running = [node for node in self.nodes if not observed.now.nodes[node].get(Slowdown).stopped_share]
         return f"no longer slowed down: {', '.join(running)}" if running else None
@@ -63,10 +63,11 @@ class Throttled(Injection, frozen=True):
         await environment.on_all(self.nodes, lambda node: environment.throttle(node, 0))
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        held_up = positive(
-            (node, observed.increase(node, lambda seen: seen.get(CpuQuota).throttled_ms)) for node in self.nodes
+        throttled = nonzero_counts(
+            (node, observed.increase(node, lambda observation: observation.get(CpuQuota).throttled_ms))
+            for node in self.nodes
         )
-        return {"throttled_ms": held_up} if len(held_up) == len(self.nodes) else None
+        return {"throttled_ms": throttled} if len(throttled) == len(self.nodes) else None
 
     def lost(self, observed: Observations) -> str | None:
         unlimited = [node for node in self.nodes if not observed.now.nodes[node].get(CpuQuota).quota_ms]
@@ -83,21 +84,21 @@ class SlowFault(NodeFault, frozen=True, kw_only=True):
     requires = "nothing; for a quota, a container"
     proof = "how often the process is found stopped; how long its control group was throttled"
     capability = Capability.SLOW
-    needs = {"quota": Capability.CPU_QUOTA}
-    choices = {"kind": {"duty": 1, "quota": 1}, "target": WEIGHTS}
-    # Under the usual load a node wants 8 ms of each tenth of a second, and its agent needs some to answer.
-    parameters = {"share": share("80%", most=0.95), "quota": time_ms("5ms", least=1)}
-    kind_of = {"share": "duty", "quota": "quota"}
+    capability_by_kind = {"quota": Capability.CPU_QUOTA}
+    choices = {"kind": {"duty": 1, "quota": 1}, "target": TARGET_WEIGHTS}
+    # Under typical load a node needs 8 ms of CPU in every 100 ms, and its agent needs some to respond.
+    parameters = {"share": share("80%", maximum=0.95), "quota": time_ms("5ms", minimum=1)}
+    kind_by_parameter = {"share": "duty", "quota": "quota"}
     holds_nodes = True
 
     kind: str
-    share: float = parameters["share"].usual
-    quota: float = parameters["quota"].usual
+    share: float = parameters["share"].default
+    quota: float = parameters["quota"].default
 
     @classmethod
-    def recorded(cls, resolved: Mapping[str, object]) -> Injection:
-        return msgspec.convert(resolved, Throttled if "quota_ms" in resolved else StoppedByTurns)
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        return msgspec.convert(resolved, Throttled if "quota_ms" in resolved else DutyCycle)
 
-    def resolve(self, view: View, random: Random) -> Injection:
-        nodes = choose(self.target, view, random)
-        return Throttled(nodes, self.quota) if self.kind == "quota" else StoppedByTurns(nodes, self.share)
+    def resolve(self, view: ClusterView, random: Random) -> Injection:
+        nodes = choose_nodes(self.target, view, random)
+        return Throttled(nodes, self.quota) if self.kind == "quota" else DutyCycle(nodes, self.share)

@@ -40,7 +40,7 @@ from splitbrain.harness.catalogue.saved_run import (
 )
 from splitbrain.harness.escape import shell
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
-from splitbrain.harness.options import subject
+from splitbrain.harness.options import describe_system
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.report.page import failure_context
 from splitbrain.harness.report.page.columns import TimeScale, encode_columns, sample_indexes
@@ -358,7 +358,7 @@ def _collect_notes(history: History, data: PageData) -> list[str]:
 
 def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
     """Return the test in one line: `Tested: the built-in Raft, workload set, 5 sim nodes, seed 7; 9 operations`."""
-    system = subject(test.system, test.mutant) if test.system else "unknown system"
+    system = describe_system(test.system, test.mutant) if test.system else "unknown system"
     by_status = {status: counts.get(status, 0) for status in STATUSES}
     outcomes = ", ".join(f"{count:,} {status}" for status, count in by_status.items() if count)
     cluster = f"{test.node_count} {test.environment} nodes, seed {test.seed}"

@@ -17,9 +17,9 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import Injection, NodeFault
-from splitbrain.harness.nemesis.faults.partition import Cut
+from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
-from splitbrain.harness.nemesis.targets import NothingToHit, Trigger
+from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
 from splitbrain.harness.run.monitor import is_down
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
@@ -79,7 +79,7 @@ class Imagined(NodeFault, frozen=True, kw_only=True):
     def resolve(self, view, random):
         NoInjection.trail.views.append(view)
         if not NoInjection.trail.take("resolve"):
-            raise NothingToHit("there is no target")
+            raise NoTargetError("there is no target")
         return NoInjection(("n2",))
 
 
@@ -251,7 +251,7 @@ def test_a_fault_that_cannot_be_observed_at_its_end_may_not_have_lasted(world, m
     async def test():
         await it.controller.begin(Imagined())
         with monkeypatch.context() as patched:
-            patched.setattr(it.controller, "_look", unreachable)
+            patched.setattr(it.controller, "_observe_with_probes", unreachable)
             return await it.controller.end("imagined")
 
     assert it.run(test).lost == "it could not be observed: n2: no connection"
@@ -262,7 +262,7 @@ def test_packets_are_shaped_only_at_nodes_that_the_current_partition_leaves_with
     delay = requested(FAULTS["packets"], kind="delay", target="all")
 
     async def test():
-        alone = Cut.along({"n1": frozenset(["n2", "n3"])})
+        alone = Partition.from_grudge({"n1": frozenset(["n2", "n3"])})
         await it.controller.begin(requested(FAULTS["partition"]), alone)
         during = await it.controller.begin(delay)
         await it.controller.end("partition")

@@ -12,10 +12,16 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator import AnyOf, Calls, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, generator, problems, recorded, seconds
+from splitbrain.harness.nemesis.explicit_schedule import (
+    FaultWindow,
+    fault_generator,
+    find_schedule_problems,
+    main_phase_seconds,
+    schedule_from_history,
+)
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
 
@@ -33,7 +39,7 @@ def simulated(tmp_path):
     """A function: the verdict and the events of a test in the simulator."""
 
     def simulated(test):
-        directory = create(tmp_path / "store", test.name)
+        directory = create_run_directory(tmp_path / "store", test.name)
         environment = SimEnvironment(test.nodes, lambda notice: None, Raft(), test.seed, directory.path)
         results = run(validate_test(test), environment, Raft(), directory)
         with jsonl.open_binary(directory.history) as lines:
@@ -59,7 +65,7 @@ def definition(nemesis="partition,kill,pause", **others):
 def test_faults_begin_and_end_at_their_times_while_clients_continue(simulate):
     schedule = (window("kill", 1, 3), window("pause", 2, 2.5), window("partition", 4, None, shape="bisect"))
     work = clients(Calls(lambda random: Template("read", 1)))
-    made = simulate(TimeLimit(6, AnyOf((work, nemesis(generator(schedule))))), latency_ms=100)
+    made = simulate(TimeLimit(6, AnyOf((work, nemesis(fault_generator(schedule))))), latency_ms=100)
     faults = [(time, f) for time, thread, f in made.brief() if thread == NEMESIS]
     assert faults == [
         (1000, "start-kill"),
@@ -73,27 +79,27 @@ def test_faults_begin_and_end_at_their_times_while_clients_continue(simulate):
 
 def test_a_busy_nemesis_is_late_but_omits_nothing(simulate):
     schedule = (window("kill", 1, 1.1), window("pause", 1.05, 1.2))
-    made = simulate(nemesis(generator(schedule)), latency_ms=500)
+    made = simulate(nemesis(fault_generator(schedule)), latency_ms=500)
     assert made.fs() == ["start-kill", "start-pause", "stop-kill", "stop-pause"]
     assert made.times_ms() == [1000, 1500, 2000, 2500]
 
 
 def test_at_the_same_instant_ends_come_before_beginnings(simulate):
     schedule = (window("kill", 2, 3), window("kill", 1, 2))
-    assert simulate(nemesis(generator(schedule))).fs() == ["start-kill", "stop-kill"] * 2
+    assert simulate(nemesis(fault_generator(schedule))).fs() == ["start-kill", "stop-kill"] * 2
 
 
 def test_recorded_faults_are_repeated_on_the_same_nodes_at_about_the_same_times(simulated):
     _, events = simulated(definition())
     # A fault may be asked for within the limit and be applied after it, when the clients are through.
-    schedule = tuple(one for one in recorded(events) if one.begin_ns < 5 * S)
+    schedule = tuple(one for one in schedule_from_history(events) if one.begin_ns < 5 * S)
     assert {one.fault for one in schedule} == {"partition", "kill", "pause"}
     assert all(one.resolved is not None for one in schedule)
     results, again = simulated(with_schedule(definition(seed=2), schedule))
     assert results.checks["linearizable"].verdict == Verdict.VALID
-    done = [(one.fault, one.resolved) for one in recorded(again)]
+    done = [(one.fault, one.resolved) for one in schedule_from_history(again)]
     assert done == [(one.fault, one.resolved) for one in schedule]
-    for was, now in zip(schedule, recorded(again), strict=True):
+    for was, now in zip(schedule, schedule_from_history(again), strict=True):
         assert abs(was.begin_ns - now.begin_ns) < S / 2
 
 
@@ -101,7 +107,7 @@ def test_a_fault_that_is_not_resolved_is_resolved_anew(simulated):
     leader = window("kill", 2, 3, target="leader")
     results, events = simulated(with_schedule(definition(), (leader,)))
     (row,) = results.faults
-    (found,) = recorded(events)
+    (found,) = schedule_from_history(events)
     assert found.asked == {"target": "leader"}
     assert found.resolved["nodes"] == list(row.nodes)
     assert row.effect.leaders[0] == row.nodes
@@ -110,7 +116,7 @@ def test_a_fault_that_is_not_resolved_is_resolved_anew(simulated):
 def test_random_choices_can_be_fixed_whatever_faults_came_before(simulated):
     last = window("pause", 3, 4, target="one", draw=5)
     before = [(), (window("kill", 1, 2),), (window("kill", 0.5, 1), window("partition", 1, 2, shape="one"))]
-    hit = [recorded(simulated(with_schedule(definition(), (*others, last)))[1])[-1] for others in before]
+    hit = [schedule_from_history(simulated(with_schedule(definition(), (*others, last)))[1])[-1] for others in before]
     assert [one.fault for one in hit] == ["pause"] * 3
     assert len({tuple(one.resolved["nodes"]) for one in hit}) == 1
 
@@ -126,7 +132,7 @@ def test_a_node_that_is_down_cannot_be_hit_again(simulated):
 def test_a_schedule_may_be_empty(simulated):
     results, events = simulated(with_schedule(definition(), ()))
     assert results.verdict == Verdict.VALID
-    assert recorded(events) == ()
+    assert schedule_from_history(events) == ()
 
 
 def test_a_scheduled_run_repeats(simulated):
@@ -155,7 +161,7 @@ def test_a_bad_schedule_is_refused(schedule, words):
 
 
 def test_faults_of_different_kinds_may_overlap():
-    assert problems((window("kill", 1, 3), window("pause", 2, 4))) == []
+    assert find_schedule_problems((window("kill", 1, 3), window("pause", 2, 4))) == []
 
 
 def test_a_schedule_is_kept_with_the_definition():
@@ -165,12 +171,12 @@ def test_a_schedule_is_kept_with_the_definition():
 
 def test_faults_that_first_came_after_the_time_limit_are_repeated_too(simulated):
     runs = ((seed, simulated(definition("all", seed=seed))[1]) for seed in range(20))
-    seed, events = next((seed, events) for seed, events in runs if recorded(events)[0].overtime_ns > S)
-    assert simulated(with_schedule(definition(seed=seed), recorded(events)))[1] == events
+    seed, events = next((seed, events) for seed, events in runs if schedule_from_history(events)[0].overtime_ns > S)
+    assert simulated(with_schedule(definition(seed=seed), schedule_from_history(events)))[1] == events
 
 
 def test_late_faults_prolong_a_run_only_as_far_as_random_ones_would():
-    assert seconds((window("kill", 1, 3), window("pause", 4, 60)), 5) == 5
-    assert seconds((window("kill", 6, 7),), 5) == 7
-    assert seconds((window("kill", 6, 1e6),), 5) == 10
-    assert seconds((window("restart", 6, 7, target="all"),), 5) == 5
+    assert main_phase_seconds((window("kill", 1, 3), window("pause", 4, 60)), 5) == 5
+    assert main_phase_seconds((window("kill", 6, 7),), 5) == 7
+    assert main_phase_seconds((window("kill", 6, 1e6),), 5) == 10
+    assert main_phase_seconds((window("restart", 6, 7, target="all"),), 5) == 5

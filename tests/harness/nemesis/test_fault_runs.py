@@ -8,7 +8,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
 from support.sweeps import sweep
@@ -29,7 +29,7 @@ def judged(tmp_path):
             concurrency=2 * nodes,
             seed=seed,
         )
-        directory = create(tmp_path, test.name)
+        directory = create_run_directory(tmp_path, test.name)
         environment = SimEnvironment(test.nodes, lambda notice: None, Raft(), seed, directory.path)
         return run(test, environment, Raft(), directory)
 

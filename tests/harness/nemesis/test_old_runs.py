@@ -16,9 +16,9 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.catalogue.saved_run import read_facts
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.explicit_schedule import recorded
+from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.fault_results import fault_rows
-from splitbrain.harness.nemesis.record import outcome_of, recorded_faults
+from splitbrain.harness.nemesis.record import parse_outcome, recorded_faults
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
@@ -48,15 +48,15 @@ def test_the_rows_of_its_faults_are_the_same(run):
 
 @every_run
 def test_its_schedule_is_the_same(run):
-    assert recorded(events_of(run)) == read_artefact(run / ARTEFACT).schedule
+    assert schedule_from_history(events_of(run)) == read_artefact(run / ARTEFACT).schedule
 
 
 @every_run
 def test_its_faults_can_be_repeated(run):
     for fault in recorded_faults(events_of(run)):
         kind = FAULTS[fault.name]
-        assert kind.requested(fault.asked)
-        assert kind.recorded(fault.begun.resolved).describe() == fault.begun.description
+        assert kind.from_request(fault.asked)
+        assert kind.decode_injection(fault.begun.resolved).describe() == fault.begun.description
 
 
 @every_run
@@ -64,4 +64,4 @@ def test_the_outcomes_of_the_nemesis_are_written_as_they_were(run):
     completions = [event for event in events_of(run) if event.process == NEMESIS][1::2]
     assert completions
     for event in completions:
-        assert msgspec.json.encode(outcome_of(event)) == msgspec.json.encode(event.value)
+        assert msgspec.json.encode(parse_outcome(event)) == msgspec.json.encode(event.value)

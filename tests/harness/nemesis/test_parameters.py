@@ -15,18 +15,18 @@ PARAMETERS = [parameter for fault in FAULTS.values() for parameter in fault.para
 
 
 def values_of(parameter: Parameter) -> st.SearchStrategy[float]:
-    return st.floats(max(parameter.least, -1e12), min(parameter.most, 1e12), allow_nan=False)
+    return st.floats(max(parameter.minimum, -1e12), min(parameter.maximum, 1e12), allow_nan=False)
 
 
 @given(st.sampled_from(PARAMETERS), st.data())
 def test_a_number_is_read_back_exactly(parameter, data):
     value = data.draw(values_of(parameter))
-    assert parameter.read(parameter.write(value)) == value
+    assert parameter.parse(parameter.format(value)) == value
 
 
 @given(st.sampled_from(PARAMETERS))
 def test_every_example_is_valid(parameter):
-    assert parameter.least <= parameter.read(parameter.example) <= parameter.most
+    assert parameter.minimum <= parameter.parse(parameter.example) <= parameter.maximum
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_every_example_is_valid(parameter):
         (time_ms("2s"), "2s", 2000),
         (time_ms("2s"), "50ms", 50),
         (time_ms("2s"), "0.5", 500),
-        (time_ms("2s", least=-math.inf), "-3s", -3000),
+        (time_ms("2s", minimum=-math.inf), "-3s", -3000),
         (share("20%"), "20%", 0.2),
         (share("20%"), "0.2", 0.2),
         (rate_kbit("1mbit"), "1.5mbit", 1500),
@@ -47,7 +47,7 @@ def test_every_example_is_valid(parameter):
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_units_are_converted(parameter, text, value):
-    assert parameter.read(text) == value
+    assert parameter.parse(text) == value
 
 
 @pytest.mark.parametrize(
@@ -63,11 +63,11 @@ def test_units_are_converted(parameter, text, value):
 )
 def test_an_error_is_one_line_with_an_example(parameter, text):
     with pytest.raises(ValueError, match=r"such as|a typical value is") as error:
-        parameter.read(text)
+        parameter.parse(text)
     assert parameter.example in str(error.value)
     assert "\n" not in str(error.value)
 
 
 def test_numbers_are_written_in_the_smallest_unit():
     written = [(time_ms("2s"), "2000ms"), (share("20%"), "20%"), (rate_kbit("1mbit"), "1000kbit")]
-    assert [parameter.write(parameter.read(text)) for parameter, text in written] == [text for _, text in written]
+    assert [parameter.format(parameter.parse(text)) for parameter, text in written] == [text for _, text in written]

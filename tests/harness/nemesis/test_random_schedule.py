@@ -20,13 +20,13 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
 from splitbrain.harness.nemesis.operations import Nemesis
 from splitbrain.harness.nemesis.random_schedule import (
+    MAX_EXTENSION_S,
     ONLY_IF_PROVED,
-    PATIENCE_S,
     Cycle,
     UntilProved,
-    draw,
+    fault_generator,
     final_generator,
-    generator,
+    random_request,
 )
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.specs import RecurringFault
@@ -46,7 +46,7 @@ def period(name):
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_begins_and_ends_in_turn(simulate, name):
-    fs = simulate(TimeLimit(400, nemesis(generator(recurring(name))))).fs()
+    fs = simulate(TimeLimit(400, nemesis(fault_generator(recurring(name))))).fs()
     assert len(fs) > 30
     assert fs == [f"start-{name}" if index % 2 == 0 else f"stop-{name}" for index in range(len(fs))]
 
@@ -66,7 +66,7 @@ def test_a_skipped_fault_is_tried_again_without_an_end_in_between():
 
 def test_the_time_to_apply_a_fault_does_not_count(simulate):
     events = simulate(
-        TimeLimit(300, nemesis(generator(recurring("partition", interval_s=3.0)))), latency_ms=1500
+        TimeLimit(300, nemesis(fault_generator(recurring("partition", interval_s=3.0)))), latency_ms=1500
     ).events
     in_force = [event.time for event in events if event.f == "start-partition"][1::2]
     ended = [event.time for event in events if event.f == "stop-partition"][::2]
@@ -78,7 +78,7 @@ def test_the_time_to_apply_a_fault_does_not_count(simulate):
 def test_with_a_slow_nemesis_no_kind_starves_and_no_fault_lasts_far_too_long(simulate):
     """By chance a kill stayed for fifteen seconds instead of two, and faults that want a leader waited in vain."""
     faults, latency_s = recurring(interval_s=2.0), 1.5
-    events = simulate(TimeLimit(300, nemesis(generator(faults))), latency_ms=1500).events
+    events = simulate(TimeLimit(300, nemesis(fault_generator(faults))), latency_ms=1500).events
     a_round_ns = (len(faults) + 1) * latency_s * 1e9  # everybody else once, and what is under way
     for fault in faults:
         own = [event for event in events if event.f.endswith(f"-{fault.fault.name}")]
@@ -92,7 +92,7 @@ def test_with_a_slow_nemesis_no_kind_starves_and_no_fault_lasts_far_too_long(sim
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_rare_fault_comes_less_often_and_lasts_as_long(simulate, name, rarity):
     faults = recurring(name, interval_s=4.0, rarity=rarity)
-    times = simulate(TimeLimit(2000, nemesis(generator(faults))), latency_ms=0).times_ms()
+    times = simulate(TimeLimit(2000, nemesis(fault_generator(faults))), latency_ms=0).times_ms()
     assert len(times) == pytest.approx(2 * 2000 / (4.0 * period(name) * rarity), rel=0.15)
     lengths = [stop - start for start, stop in zip(times[::2], times[1::2], strict=False)]
     open_ms = 4000 * FAULTS[name].pace[0]
@@ -102,13 +102,13 @@ def test_a_rare_fault_comes_less_often_and_lasts_as_long(simulate, name, rarity)
 
 def test_each_fault_keeps_its_own_interval(simulate):
     both = [*recurring("kill", interval_s=2.0 / period("kill")), *recurring("pause", interval_s=10.0 / period("pause"))]
-    fs = simulate(TimeLimit(400, nemesis(generator(both)))).fs()
+    fs = simulate(TimeLimit(400, nemesis(fault_generator(both)))).fs()
     assert fs.count("start-kill") == pytest.approx(200, rel=0.15)
     assert fs.count("start-pause") == pytest.approx(40, rel=0.2)
 
 
 def test_faults_interleave_and_do_not_all_begin_at_once(simulate):
-    brief = simulate(TimeLimit(120, nemesis(generator(recurring(interval_s=10.0))))).brief()
+    brief = simulate(TimeLimit(120, nemesis(fault_generator(recurring(interval_s=10.0))))).brief()
     first = {f: time for time, _, f in reversed(brief)}
     beginnings = sorted(first[f"start-{name}"] for name in FAULTS)
     apart_ms = 0.9 * 10_000 / (len(FAULTS) + 1)
@@ -127,7 +127,7 @@ def test_the_final_generator_ends_every_kind_once(simulate):
 
 
 def test_a_schedule_without_faults_is_exhausted(simulate):
-    assert simulate(nemesis(generator([]))).events == simulate(nemesis(final_generator([]))).events == []
+    assert simulate(nemesis(fault_generator([]))).events == simulate(nemesis(final_generator([]))).events == []
 
 
 # -- faults without evidence
@@ -160,7 +160,7 @@ def own(schedule, name):
 def test_while_a_fault_is_unproved_it_continues_and_no_other_begins(simulate, seed):
     seen_s = 40
     schedule = simulate(
-        TimeLimit(60, nemesis(generator(recurring()))), end=Unproved(["packets"], seen_s * 10**9), seed=seed
+        TimeLimit(60, nemesis(fault_generator(recurring()))), end=Unproved(["packets"], seen_s * 10**9), seed=seed
     )
     began_s, doubted = None, 0
     for event in schedule.events:
@@ -175,7 +175,7 @@ def test_while_a_fault_is_unproved_it_continues_and_no_other_begins(simulate, se
 
 
 def test_a_fault_that_is_never_proved_ends_when_patience_is_over(simulate):
-    schedule = simulate(TimeLimit(300, nemesis(generator(recurring("packets")))), end=Unproved(["packets"]))
+    schedule = simulate(TimeLimit(300, nemesis(fault_generator(recurring("packets")))), end=Unproved(["packets"]))
     window_s = 5.0 * FAULTS["packets"].pace[0]
     begun_s = None
     lasted = []
@@ -185,12 +185,12 @@ def test_a_fault_that_is_never_proved_ends_when_patience_is_over(simulate):
         elif not put_off:
             lasted.append(at_s - begun_s)
     assert len(lasted) > 10
-    assert all(window_s * 0.5 + PATIENCE_S <= took <= window_s * 1.5 + PATIENCE_S + 1 for took in lasted)
+    assert all(window_s * 0.5 + MAX_EXTENSION_S <= took <= window_s * 1.5 + MAX_EXTENSION_S + 1 for took in lasted)
 
 
 def test_a_fault_that_was_proved_at_once_lasts_as_long_as_ever(simulate):
-    plain = simulate(TimeLimit(300, nemesis(generator(recurring()))))
-    seen = simulate(TimeLimit(300, nemesis(generator(recurring()))), end=Unproved([]))
+    plain = simulate(TimeLimit(300, nemesis(fault_generator(recurring()))))
+    seen = simulate(TimeLimit(300, nemesis(fault_generator(recurring()))), end=Unproved([]))
     assert seen.brief() == plain.brief()
     assert not any(event.value == ONLY_IF_PROVED for event in seen.events)
 
@@ -201,7 +201,7 @@ def test_a_fault_that_was_proved_at_once_lasts_as_long_as_ever(simulate):
 def run_of(faults, seconds, missing=()):
     """The main phase of such a run: a client that is always at work, and the nemesis."""
     both = AnyOf(
-        (clients(Stagger(0.1, Calls(lambda random: Template("read", 1)))), nemesis(generator(faults, seconds)))
+        (clients(Stagger(0.1, Calls(lambda random: Template("read", 1)))), nemesis(fault_generator(faults, seconds)))
     )
     return UntilProved(seconds, both, frozenset(missing))
 
@@ -239,7 +239,7 @@ def test_clients_continue_until_the_last_faults_are_proved(simulate, after_s, se
 @pytest.mark.parametrize("seconds", [4, 10, 60])
 def test_clients_do_not_continue_for_ever_for_an_unproved_fault(simulate, seconds):
     schedule = simulate(run_of(recurring(), seconds, FAULTS), end=Unproved(list(FAULTS)))
-    assert seconds < schedule.ended_ms / 1000 <= seconds + min(PATIENCE_S, seconds) + 1
+    assert seconds < schedule.ended_ms / 1000 <= seconds + min(MAX_EXTENSION_S, seconds) + 1
 
 
 def test_a_run_without_faults_ends_in_time(simulate):
@@ -269,24 +269,24 @@ def test_a_kind_that_is_always_skipped_is_not_waited_for_for_ever(simulate):
 @pytest.mark.parametrize("fault", recurring(), ids=lambda fault: fault.fault.name)
 def test_each_choice_is_drawn_by_weight_from_the_given_stream(fault):
     random = Random(1)
-    requests = [draw(fault, random) for _ in range(3000)]
+    requests = [random_request(fault, random) for _ in range(3000)]
     for question, words in fault.fault.choices.items():
         counts = Counter(request[question] for request in requests)
         total = sum(words.values())
         assert counts.keys() == {word for word in words if words[word]}
         assert all(count == pytest.approx(3000 * words[word] / total, rel=0.5) for word, count in counts.items())
-    assert draw(fault, Random(5)) == draw(fault, Random(5))
+    assert random_request(fault, Random(5)) == random_request(fault, Random(5))
 
 
 def test_given_answers_are_not_drawn():
     fault = RecurringFault(FAULTS["clock"], {"kind": "offset", "offset": 2000.0}, kinds=("offset",))
-    requests = [draw(fault, Random(seed)) for seed in range(50)]
+    requests = [random_request(fault, Random(seed)) for seed in range(50)]
     assert {(request["kind"], request["offset"]) for request in requests} == {("offset", 2000.0)}
 
 
 def test_only_possible_kinds_are_drawn():
     fault = RecurringFault(FAULTS["packets"], {}, kinds=("loss", "rate"))
-    assert {draw(fault, Random(seed))["kind"] for seed in range(50)} == {"loss", "rate"}
+    assert {random_request(fault, Random(seed))["kind"] for seed in range(50)} == {"loss", "rate"}
 
 
 # -- carrying out
@@ -347,7 +347,7 @@ def test_bugs_are_not_caught():
 @pytest.mark.parametrize(("given", "shape"), [({}, "leader-in-majority"), ({"shape": "bridge"}, "bridge")])
 def test_every_second_partition_may_be_aimed_at_followers_unless_a_shape_is_given(simulate, given, shape):
     fault = RecurringFault(FAULTS["partition"], given, alternates=True)
-    invocations = simulate(TimeLimit(100, nemesis(generator([fault])))).invocations
+    invocations = simulate(TimeLimit(100, nemesis(fault_generator([fault])))).invocations
     shapes = [event.value["shape"] for event, _ in invocations if event.f == "start-partition"]
     assert set(shapes[::2]) == {shape}
     assert given or "leader" in shapes[1::2]

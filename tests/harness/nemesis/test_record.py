@@ -156,7 +156,7 @@ def test_a_fault_is_not_undone_if_the_last_attempt_to_end_it_failed():
         *nemesis("start-pause", 4, error="cannot be applied"),
         *nemesis("stop-pause", 5, error="the engine is gone"),
     ]
-    assert [(fault.name, fault.not_undone) for fault in recorded_faults(events)] == [
+    assert [(fault.name, fault.undo_error) for fault in recorded_faults(events)] == [
         ("kill", None),
         ("pause", "the engine is gone"),
     ]

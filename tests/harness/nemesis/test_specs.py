@@ -13,7 +13,7 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.specs import NemesisSpec, format_nemesis, parse_nemesis, possible
+from splitbrain.harness.nemesis.specs import NemesisSpec, format_nemesis, parse_nemesis, select_possible_faults
 
 EVERYTHING = frozenset(Capability)
 
@@ -28,11 +28,11 @@ def items(draw, fault):
     kind = said.get("kind")
     for name, parameter in fault.parameters.items():
         if draw(st.booleans()) and (
-            (fault.name == "packets" and kind != "replay") or fault.kind_of.get(name) in (None, kind)
+            (fault.name == "packets" and kind != "replay") or fault.kind_by_parameter.get(name) in (None, kind)
         ):
-            low, high = max(parameter.least, -1e9), min(parameter.most, 1e9)
+            low, high = max(parameter.minimum, -1e9), min(parameter.maximum, 1e9)
             high = 0 if name == "jitter" else high
-            words.append(f"{name}={parameter.write(draw(st.floats(low, high, allow_nan=False)))}")
+            words.append(f"{name}={parameter.format(draw(st.floats(low, high, allow_nan=False)))}")
     if draw(st.booleans()):
         words.append(f"interval={draw(st.floats(0.001, 1e7))!r}")
     return ":".join([fault.name, *draw(st.permutations(words))])
@@ -87,7 +87,7 @@ def test_a_list_is_read():
         ("clock:rate:offset=2s", ["offset is a parameter of clock:offset, not of rate"]),
         ("disk:full:delay=3s", ["delay is a parameter of disk:slow"]),
         ("slow:quota:share=50%", ["share is a parameter of slow:duty"]),
-        ("memory:size=17G", ["out of range", "the limit 16384M"]),
+        ("memory:size=17G", ["out of range", "the maximum is 16384M"]),
         ("clock:offset=99999999999s", ["out of range"]),
         ("packets:delay=1ms:jitter=500ms", ["jitter must not exceed the delay, which is 1 ms"]),
         ("kill:interval=0", ["kill:interval=0", "greater than 0"]),
@@ -129,14 +129,18 @@ def test_all_errors_are_reported_at_once():
 
 
 def test_a_fault_that_came_with_all_is_rarer_than_one_that_was_named():
-    (alone,), _ = possible(parse_nemesis("kill", 4.0), EVERYTHING, "sim")
-    of_all = next(one for one in possible(parse_nemesis("all", 4.0), EVERYTHING, "sim")[0] if one.fault.name == "kill")
+    (alone,), _ = select_possible_faults(parse_nemesis("kill", 4.0), EVERYTHING, "sim")
+    of_all = next(
+        one
+        for one in select_possible_faults(parse_nemesis("all", 4.0), EVERYTHING, "sim")[0]
+        if one.fault.name == "kill"
+    )
     assert (alone.interval_s, alone.rarity) == (4.0, 1.0)
     assert (of_all.interval_s, of_all.rarity) == (4.0, 3.0)
 
 
 def test_nothing_is_skipped_where_everything_is_possible():
-    faults, skipped = possible(parse_nemesis("all", 5.0), EVERYTHING, "docker")
+    faults, skipped = select_possible_faults(parse_nemesis("all", 5.0), EVERYTHING, "docker")
     assert [fault.fault.name for fault in faults] == list(FAULTS)
     assert skipped == {}
     assert all(fault.kinds == tuple(fault.fault.choices.get("kind", ("",))) for fault in faults)
@@ -145,12 +149,12 @@ def test_nothing_is_skipped_where_everything_is_possible():
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=lambda fault: fault.name)
 def test_an_impossible_fault_is_an_error_if_named_and_skipped_if_not(fault):
     kinds = fault.choices.get("kind", ("",))
-    without = EVERYTHING - {fault.needs.get(kind, fault.capability) for kind in kinds}
+    without = EVERYTHING - {fault.capability_by_kind.get(kind, fault.capability) for kind in kinds}
     with pytest.raises(
         UsageError, match=rf"--nemesis {fault.name}:interval=5: not possible: local lacks {fault.capability}"
     ):
-        possible(parse_nemesis(fault.name, 5.0), without, "local")
-    faults, skipped = possible(parse_nemesis("all", 5.0), without, "local")
+        select_possible_faults(parse_nemesis(fault.name, 5.0), without, "local")
+    faults, skipped = select_possible_faults(parse_nemesis("all", 5.0), without, "local")
     assert fault.name not in [fault.fault.name for fault in faults]
     mine = {f"{fault.name}:{kind}" if kind else fault.name for kind in kinds}
     assert mine <= set(skipped)
@@ -159,12 +163,12 @@ def test_an_impossible_fault_is_an_error_if_named_and_skipped_if_not(fault):
 
 def test_a_fault_is_narrowed_to_its_possible_kinds():
     without = EVERYTHING - {Capability.PACKET_QUEUE, Capability.CLOCK_RATE}
-    (packets, clock), skipped = possible(parse_nemesis("packets,clock", 5.0), without, "local")
+    (packets, clock), skipped = select_possible_faults(parse_nemesis("packets,clock", 5.0), without, "local")
     assert packets.kinds == ("loss", "duplicate", "replay")
     assert clock.kinds == ("offset", "step")
     assert set(skipped) == {"packets:delay", "packets:reorder", "packets:rate", "clock:rate", "clock:strobe"}
     with pytest.raises(UsageError, match=r"packets:delay:.*lacks packet-queue"):
-        possible(parse_nemesis("packets:delay", 5.0), without, "local")
+        select_possible_faults(parse_nemesis("packets:delay", 5.0), without, "local")
 
 
 def test_a_parameter_selects_its_kind_and_only_packets_combine_several():
@@ -172,16 +176,18 @@ def test_a_parameter_selects_its_kind_and_only_packets_combine_several():
     assert packets.given == {"kind": "delay", "delay": 80.0, "loss": 0.2}
     assert slow.given == {"kind": "duty", "share": 0.5}
     with pytest.raises(UsageError, match="lacks packet-duplicate"):
-        possible(
+        select_possible_faults(
             parse_nemesis("packets:delay=80ms:duplicate=10%", 5.0), EVERYTHING - {Capability.PACKET_DUPLICATE}, "local"
         )
 
 
 def test_a_quota_needs_containers():
-    (slow,), skipped = possible(parse_nemesis("slow", 5.0), LocalEnvironment.capabilities, "local")
+    (slow,), skipped = select_possible_faults(parse_nemesis("slow", 5.0), LocalEnvironment.capabilities, "local")
     assert (slow.kinds, skipped) == (("duty",), {"slow:quota": "local lacks cpu-quota here"})
-    (slow,), skipped = possible(parse_nemesis("slow:quota=3ms", 5.0), DockerEnvironment.capabilities, "docker")
+    (slow,), skipped = select_possible_faults(
+        parse_nemesis("slow:quota=3ms", 5.0), DockerEnvironment.capabilities, "docker"
+    )
     assert (slow.given, slow.kinds, skipped) == ({"kind": "quota", "quota": 3.0}, ("quota",), {})
     for environment in (LocalEnvironment, SshEnvironment, SimEnvironment):
         with pytest.raises(UsageError, match=r"slow:quota:.*lacks cpu-quota"):
-            possible(parse_nemesis("slow:quota", 5.0), environment.capabilities, environment.name)
+            select_possible_faults(parse_nemesis("slow:quota", 5.0), environment.capabilities, environment.name)

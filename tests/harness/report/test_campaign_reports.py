@@ -260,7 +260,7 @@ def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(spl
     (tmp_path / "known.json").write_bytes(msgspec.json.encode(Baseline(1, old)))
     code, _, err = splitbrain("gate", broken, "--baseline", "known.json", "--write-baseline", "new.json")
     assert code == 2
-    assert "known.json accepts whatever else fails in a run beside a failure that it lists" in err
+    assert "known.json accepts every other failure in a run that has a listed failure" in err
     written = read_baseline(tmp_path / "new.json")
     assert written.every_check
     assert old[1] in written.failures

@@ -15,7 +15,7 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
 from support.sweeps import sweep
@@ -44,7 +44,7 @@ def run_test(tmp_path):
 
     def run_test(test, environment_class=SimEnvironment):
         system = Raft(mutant=test.mutant)
-        directory = create(tmp_path / "store", test.name)
+        directory = create_run_directory(tmp_path / "store", test.name)
         environment = environment_class(test.nodes, lambda notice: None, system, test.seed, directory.path)
         return run(test, environment, system, directory), directory
 

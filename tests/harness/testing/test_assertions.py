@@ -12,7 +12,7 @@ from splitbrain.checkers import History, HistoryError, Operation, Verdict, check
 from splitbrain.checkers.result import Result
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.explicit_schedule import problems
+from splitbrain.harness.nemesis.explicit_schedule import find_schedule_problems
 from splitbrain.harness.testing.assertions import assert_linearizable
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import simulate
@@ -166,7 +166,7 @@ def test_what_a_failure_shows_is_what_a_user_would_have_written():
 @settings(max_examples=200)
 @given(schedules(list(FAULTS.keys() - {"memory"}), seconds=5, most=8))
 def test_every_schedule_can_be_issued(schedule):
-    assert problems(schedule) == []
+    assert find_schedule_problems(schedule) == []
     assert len(schedule) <= 8
     assert all(window.begin_ns < 5e9 for window in schedule)
 

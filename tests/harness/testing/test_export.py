@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from splitbrain.harness.cli import COMMANDS, call, load
+from splitbrain.harness.cli import COMMANDS, call, load_command
 
 pytest_plugins = ["pytester"]
 # pytester forgets what a test has imported; imported once more, its classes would be others.
-LOADED = [load(place) for place, _ in COMMANDS.values()]
+LOADED = [load_command(place) for place, _ in COMMANDS.values()]
 
 BROKEN = ["--nodes", "3", "--time-limit", "3", "--rate", "100", "--interval", "1", "--nemesis", "partition:leader"]
 

@@ -2,6 +2,6 @@
 
 import sys
 
-from splitbrain.old_names import stand_in
+from splitbrain.old_names import forward_old_package
 
-stand_in(sys.modules[__name__])
+forward_old_package(sys.modules[__name__])

@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from splitbrain.harness.commands.console.progress import CampaignProgress, duration
+from splitbrain.harness.commands.console.progress import CampaignProgress, format_duration
 
 
 class Clock:
@@ -39,7 +39,7 @@ def watched():
 
 def test_where_there_is_no_terminal_there_is_a_plain_line_now_and_then(watched, rows):
     lines = watched(rows.many(7), 3.0, terminal=False).splitlines()
-    assert lines == ["night: 100 runs", "4 of 100: 4 valid; 20 a minute; 5 min left"]
+    assert lines == ["night: 100 runs", "4 of 100: 4 valid; 20 runs/min; 5 min left"]
 
 
 def test_a_failure_is_a_line_at_once(watched, rows):
@@ -53,18 +53,18 @@ def test_a_failure_is_a_line_at_once(watched, rows):
 def test_on_a_terminal_there_is_a_bar_with_counts_rate_and_time_left(watched, rows):
     shown = watched([*rows.many(3), rows("invalid")], 3.0, terminal=True)
     assert "4/100" in shown
-    assert "3 valid, 1 invalid; 20 a minute; 5 min left" in shown
+    assert "3 valid, 1 invalid; 20 runs/min; 5 min left" in shown
     assert "last failure: 004, invalid" in shown
     assert "\x1b" in shown
 
 
 def test_what_was_made_before_counts_but_not_for_the_rate(watched, rows):
     lines = watched(rows.many(2), 6.0, terminal=False, before=rows.many(58)).splitlines()
-    assert lines == ["night: 100 runs, 58 already made", "60 of 100: 60 valid; 10 a minute; 4 min left"]
+    assert lines == ["night: 100 runs, 58 already completed", "60 of 100: 60 valid; 10 runs/min; 4 min left"]
 
 
 @pytest.mark.parametrize(
     ("seconds", "text"), [(0, "0 s"), (89, "89 s"), (90, "2 min"), (5300, "88 min"), (7800, "2 h 10 min")]
 )
 def test_how_long_that_is(seconds, text):
-    assert duration(seconds) == text
+    assert format_duration(seconds) == text

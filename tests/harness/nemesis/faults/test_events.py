@@ -14,8 +14,8 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.faults.events import RARE
-from splitbrain.harness.nemesis.specs import parse_nemesis, possible
+from splitbrain.harness.nemesis.faults.events import RARE_EVENTS
+from splitbrain.harness.nemesis.specs import parse_nemesis, select_possible_faults
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 
@@ -26,7 +26,7 @@ def strikes(run):
     return [row for row in run.results.faults if row.fault == "events"]
 
 
-@pytest.mark.parametrize("record", RARE)
+@pytest.mark.parametrize("record", RARE_EVENTS)
 def test_a_strike_comes_within_two_milliseconds_of_its_record(record, tmp_path):
     cause = {"config": "membership", "snapshot_install": "membership", "boot": "kill"}.get(record, "partition:leader")
     options = {**SMALL, "nemesis": f"{cause},events:{record}", "tuning": "snapshot-entries=20"}
@@ -53,8 +53,8 @@ def test_a_killed_node_loses_power_as_soon_as_it_has_started_again():
 
 
 def test_a_node_that_has_truncated_its_log_is_killed_after_its_next_snapshot(monkeypatch):
-    for record, moment in RARE.items():
-        monkeypatch.setitem(RARE, record, replace(moment, chance=0))
+    for record, moment in RARE_EVENTS.items():
+        monkeypatch.setitem(RARE_EVENTS, record, replace(moment, probability=0))
     options = {**SMALL, "time_limit": 20, "rate": 100, "tuning": "snapshot-entries=20"}
     run = simulate(seed=1, **options, nemesis="events,partition:leader")
     struck = {
@@ -94,10 +94,10 @@ def test_without_a_record_it_is_skipped_with_all_and_missing_if_named(monkeypatc
 
 
 def test_without_traces_it_is_skipped_with_all_and_refused_if_named():
-    _, skipped = possible(parse_nemesis("all", 1), set(Capability), "local", has_trace=False)
+    _, skipped = select_possible_faults(parse_nemesis("all", 1), set(Capability), "local", has_trace=False)
     assert skipped == {"events": "the nodes write no Raft traces"}
     with pytest.raises(UsageError, match="no Raft traces"):
-        possible(parse_nemesis("events", 1), set(Capability), "local", has_trace=False)
+        select_possible_faults(parse_nemesis("events", 1), set(Capability), "local", has_trace=False)
 
 
 @pytest.mark.parametrize("seed", range(3))

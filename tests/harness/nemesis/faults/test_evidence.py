@@ -15,9 +15,9 @@ from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, DiskCoun
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Observations
-from splitbrain.harness.nemesis.faults.partition import Cut
-from splitbrain.harness.nemesis.record import is_proved, unseen
-from splitbrain.harness.nemesis.targets import NothingToHit, View
+from splitbrain.harness.nemesis.faults.partition import Partition
+from splitbrain.harness.nemesis.record import is_proved, unproved_nodes
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 from splitbrain.harness.systems.cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,
@@ -70,10 +70,10 @@ def test_a_fully_effective_fault_has_evidence_at_each_of_its_nodes(fault, kind, 
 
 @given(faults, random_observations, seeds)
 def test_nothing_that_was_so_before_the_fault_is_evidence(fault, now, seed):
-    view = View(FIVE, now)
+    view = ClusterView(FIVE, now)
     try:
         injected = requested(fault, seed).resolve(view, Random(seed))
-    except NothingToHit:
+    except NoTargetError:
         return
     # These are not counters: they are observed only where nothing but the fault can have caused them.
     quiet = {
@@ -114,7 +114,10 @@ def test_a_counter_that_did_not_rise_is_no_evidence(fault, before, now, seed):
 @every_kind
 def test_what_happens_to_other_nodes_is_no_evidence(fault, kind):
     if fault.name == "partition":  # it hits every node, so take one that does not
-        injected, others = Cut.along({"n1": frozenset(["n2"])}), Cut.along({n: frozenset(["n1"]) for n in FIVE[1:]})
+        injected, others = (
+            Partition.from_grudge({"n1": frozenset(["n2"])}),
+            Partition.from_grudge({n: frozenset(["n1"]) for n in FIVE[1:]}),
+        )
     else:
         injected = of_kind(fault, kind, target="minority")
         others = replace(injected, nodes=tuple(node for node in FIVE if node not in injected.nodes))
@@ -192,7 +195,7 @@ def test_packets_that_a_queue_delayed_do_not_count_as_dropped():
     held = with_nodes(
         calm(), {node: NodeObservation(pid=1, caught={"packets": 90}, measured=(QueueCounts(True, delayed=90),))}
     )
-    assert unseen(shaped.evidence(observations(calm(), held))) == (node,)
+    assert unproved_nodes(shaped.evidence(observations(calm(), held))) == (node,)
     lost = with_nodes(
         calm(), {node: NodeObservation(pid=1, caught={"packets": 90}, measured=(QueueCounts(True, 80, 10),))}
     )
@@ -220,7 +223,7 @@ def test_evidence_at_one_node_does_not_prove_the_fault_at_the_others(name):
     only = with_nodes(calm(), {"n1": whole.now.nodes["n1"]})
     statuses = {node: (whole.now if node == "n1" else calm()).statuses[node] for node in FIVE}
     evidence = injected.evidence(observations(whole.before, replace(only, statuses=statuses)))
-    assert unseen(evidence) == ("n2", "n3", "n4", "n5")
+    assert unproved_nodes(evidence) == ("n2", "n3", "n4", "n5")
     assert not is_proved(evidence)
     assert is_proved(injected.evidence(whole))
 

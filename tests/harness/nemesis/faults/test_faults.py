@@ -14,9 +14,9 @@ from msgspec.structs import fields
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.faults.clock import bump_ms, drift, skew_ms
+from splitbrain.harness.nemesis.faults.clock import random_bump_ms, random_drift, random_skew_ms
 from splitbrain.harness.nemesis.grudges import SHAPES
-from splitbrain.harness.nemesis.targets import WEIGHTS, NothingToHit, View
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError
 from support.synthetic_clusters import (
     FIVE,
     calm,
@@ -44,9 +44,9 @@ def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
 def test_an_injection_survives_being_written_as_json(fault, view, seed):
     try:
         injected = requested(fault, seed).resolve(view, Random(seed))
-    except NothingToHit:
+    except NoTargetError:
         return
-    read = fault.recorded(msgspec.json.decode(msgspec.json.encode(injected)))
+    read = fault.decode_injection(msgspec.json.decode(msgspec.json.encode(injected)))
     assert read == injected
     assert injected.nodes
     assert set(injected.nodes) <= set(view.nodes)
@@ -59,24 +59,24 @@ def test_only_nodes_are_hit_that_are_up_and_not_held_by_another_fault(fault, vie
     assume(fault.name != "partition")  # a link can be cut whatever state its ends are in
     # A clock must be readable, a disk in use, and a node within reach of packets, or the fault would not show.
     possible = {
-        "clock": view.answering,
-        "disk": view.following,
-        "packets": view.hearing,
+        "clock": view.only_responding,
+        "disk": view.only_with_leader,
+        "packets": view.only_reachable,
         "transfer": view.without(view.now.leaders),
     }.get(fault.name, view)
     try:
         injected = requested(fault, seed).resolve(view, Random(seed))
-    except NothingToHit:
+    except NoTargetError:
         assert not possible.up or fault.is_triggered or requested(fault, seed).kind == "swap"
     else:
         assert set(injected.nodes) <= set(possible.up) <= set(view.up)
 
 
-@given(st.sampled_from(["fail", "full", "corrupt"]), st.sampled_from(sorted(WEIGHTS)), st.integers(1, 7), seeds)
+@given(st.sampled_from(["fail", "full", "corrupt"]), st.sampled_from(sorted(TARGET_WEIGHTS)), st.integers(1, 7), seeds)
 def test_disk_faults_that_stop_nodes_leave_enough_of_them_to_write_to_each(kind, target, count, seed):
     """The last of them to stop can still vote in a majority, so there are elections, and it writes its vote."""
     nodes = names(count)
-    hit = injection(FAULTS["disk"], seed, View(nodes, calm(nodes)), kind=kind, target=target).nodes
+    hit = injection(FAULTS["disk"], seed, ClusterView(nodes, calm(nodes)), kind=kind, target=target).nodes
     assert count - len(hit) + 1 >= count // 2 + 1
     assert list(hit) == sorted(hit)
 
@@ -86,16 +86,16 @@ def test_packets_are_not_shaped_at_a_node_that_a_partition_cuts_off_from_all_pee
     hit = {
         node
         for seed in range(50)
-        for target in WEIGHTS
-        for node in injection(FAULTS["packets"], seed, View(FIVE, calm(), cut=cut), target=target).nodes
+        for target in TARGET_WEIGHTS
+        for node in injection(FAULTS["packets"], seed, ClusterView(FIVE, calm(), cut=cut), target=target).nodes
     }
     assert hit == {"n1", "n3", "n4", "n5"}, "n1 hears the others, n2 hears nobody"
 
 
 @given(st.sampled_from(sorted(SHAPES)), seeds)
 def test_a_partition_of_one_node_hits_nothing(shape, seed):
-    alone = View(("n1",), calm(("n1",)))
-    with pytest.raises(NothingToHit, match="cuts nothing between 1 nodes"):
+    alone = ClusterView(("n1",), calm(("n1",)))
+    with pytest.raises(NoTargetError, match="cuts nothing between 1 nodes"):
         injection(FAULTS["partition"], seed, alone, shape=shape)
 
 
@@ -105,7 +105,7 @@ AIMED = [fault for fault in FAULTS.values() if any("leader" in words for words i
 @pytest.mark.parametrize("fault", [fault for fault in AIMED if fault.name != "transfer"])
 def test_a_fault_aimed_at_the_leader_hits_it(fault):
     question = "shape" if fault.name == "partition" else "target"
-    injected = injection(fault, 3, View(FIVE, calm(leader="n4")), **{question: "leader"})
+    injected = injection(fault, 3, ClusterView(FIVE, calm(leader="n4")), **{question: "leader"})
     assert "n4" in injected.nodes
     if fault.name != "partition":
         assert injected.nodes == ("n4",)
@@ -141,13 +141,13 @@ def test_jitter_never_exceeds_the_delay_since_no_queue_could_do_that(kind, delay
 
 def test_clocks_jump_and_drift_in_both_directions():
     random = Random(1)
-    jumps = [bump_ms(random) for _ in range(500)]
+    jumps = [random_bump_ms(random) for _ in range(500)]
     assert {jump > 0 for jump in jumps} == {True, False}
     assert all(57 <= abs(jump) <= 36_000_000 for jump in jumps)
     assert max(jumps) > 3_600_000
-    assert min(abs(bump_ms(random, 1)) for _ in range(500)) < 2
-    assert all(50 <= abs(skew_ms(random)) <= 2000 for _ in range(500))
-    rates = [drift(random) for _ in range(500)]
+    assert min(abs(random_bump_ms(random, 1)) for _ in range(500)) < 2
+    assert all(50 <= abs(random_skew_ms(random)) <= 2000 for _ in range(500))
+    rates = [random_drift(random) for _ in range(500)]
     assert all(0.2 <= rate <= 5 and abs(rate - 1) > 0.08 for rate in rates)
     assert 200 < sum(rate < 1 for rate in rates) < 300
 

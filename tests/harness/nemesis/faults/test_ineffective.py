@@ -15,7 +15,7 @@ from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
 from support.sweeps import sweep
@@ -104,7 +104,7 @@ def judged(kind, directory, seed, time_limit_s, fault=None):
         concurrency=6,
         seed=seed,
     )
-    system, directory = Raft(), create(directory, test.name)
+    system, directory = Raft(), create_run_directory(directory, test.name)
     seeded = (seed,) if kind.name == "sim" else ()
     return run(test, kind(NODES, lambda notice: None, system, *seeded, directory.path), system, directory)
 

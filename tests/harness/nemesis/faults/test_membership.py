@@ -169,11 +169,11 @@ def test_a_restarted_node_is_back_within_an_instant_and_can_be_hit_by_others(sim
 def test_a_run_with_restarts_ends_with_one_of_all_nodes_before_the_last_reads(tmp_path):
     from splitbrain.harness.options import Options
     from splitbrain.harness.run.runner import run
-    from splitbrain.harness.store import create
+    from splitbrain.harness.store import create_run_directory
     from splitbrain.harness.test import define
 
     test = define(Options(env="sim", nodes=3, nemesis="restart:leader", time_limit=5.0), seed=1)
-    directory = create(tmp_path, test.name)
+    directory = create_run_directory(tmp_path, test.name)
     results = run(test, SimEnvironment(test.nodes, lambda notice: None, Raft(), 1, directory.path), Raft(), directory)
     assert results.verdict == Verdict.VALID, results.reason
     assert results.faults[-1].nodes == test.nodes

@@ -14,7 +14,7 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.nemesis.specs import parse_nemesis
 from splitbrain.harness.run.runner import run
-from splitbrain.harness.store import create
+from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.redis import RedisClient
 from splitbrain.harness.test import Test
 
@@ -102,7 +102,7 @@ def results_of(kind, command, nemesis, directory):
         concurrency=2,
         seed=1,
     )
-    system, store = Memory(tuning={"command": command}), create(directory, test.name)
+    system, store = Memory(tuning={"command": command}), create_run_directory(directory, test.name)
     return run(test, kind(test.nodes, lambda notice: None, system), system, store)
 
 
@@ -125,7 +125,7 @@ def test_kills_and_pauses_reach_a_daemon(kind, tmp_path):
     ("command", "words"),
     [
         ("leaves a daemon behind", ["`command` must stay in the foreground"]),
-        ("leaves a background process behind", ["serve port 7000: `command` must stay in the foreground"]),
+        ("leaves a background process behind", ["serving port 7000: `command` must stay in the foreground"]),
         (
             "finds its port taken",
             ["n1 ended with exit code 1", "Address already in use", "port 7000 is taken by python"],

@@ -18,7 +18,7 @@ from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.record import Begun
-from splitbrain.harness.nemesis.targets import NothingToHit, View
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import FIVE, calm, injection
@@ -164,14 +164,14 @@ def test_an_address_that_several_machines_have_belongs_to_no_node():
 
 @pytest.mark.parametrize("shape", ["one-link", "bridge", "one", "one-way", "bisect", "majorities-ring"])
 def test_without_a_leader_a_link_is_cut_that_was_seen_in_use(shape):
-    view = View(FIVE, calm(leader=None), talking=frozenset({("n4", "n2")}))
+    view = ClusterView(FIVE, calm(leader=None), active_links=frozenset({("n4", "n2")}))
     for seed in range(20):
         assert ("n4", "n2") in injection(PartitionFault, seed, view, shape=shape).cut_links
 
 
 @pytest.mark.parametrize("shape", ["one-link", "bridge"])
 def test_single_links_are_not_cut_while_nobody_talks(shape):
-    view = View(FIVE, calm(leader=None), talking=frozenset())
-    with pytest.raises(NothingToHit, match="seen to talk"):
+    view = ClusterView(FIVE, calm(leader=None), active_links=frozenset())
+    with pytest.raises(NoTargetError, match="seen to talk"):
         injection(PartitionFault, view=view, shape=shape)
     assert injection(PartitionFault, view=view, shape="one").cut_links
