@@ -80,7 +80,7 @@ def engine_of(name: str, jobs: int, stack: ExitStack) -> Executor:
     return dask_pool.connect(cluster.scheduler_address, keep_all_files=False)
 
 
-def nothing(assignment: Assignment, limits: RunLimits, whole: bool) -> bytes:
+def nothing(assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> bytes:
     """What a worker gives back of a run, without having made one; as large as a valid run's results are."""
     from splitbrain.harness.campaign.dask_pool import RemoteRun, pack_run
 

@@ -78,6 +78,7 @@ def test_the_wheel_installs_one_package(site):
     assert (site / "splitbrain.pth").read_text() == "splitbrain/old\n", "a place to look, and no code"
 
 
+@pytest.mark.slow
 def test_pytest_and_the_command_work_beside_packages_of_the_same_names(site, repository):
     path = {"PYTHONPATH": str(site)}
     assert "2 passed" in run(sys.executable, "-m", "pytest", "-p", "no:cacheprovider", cwd=repository, **path)

@@ -25,6 +25,7 @@ def tried(test: str, *options: str, root: Path = ROOT, **environment: str) -> tu
     return ran.returncode, ran.stdout
 
 
+@pytest.mark.slow
 def test_without_an_engine_container_tests_are_skipped_with_a_reason() -> None:
     code, output = tried(
         "tests/harness/environments/docker/test_environment.py::test_dead_nodes_are_reaped", **NO_ENGINE
@@ -34,6 +35,7 @@ def test_without_an_engine_container_tests_are_skipped_with_a_reason() -> None:
     assert code == 0
 
 
+@pytest.mark.slow
 def test_without_a_required_engine_container_tests_fail() -> None:
     test = "tests/harness/environments/docker/test_environment.py::test_dead_nodes_are_reaped"
     code, output = tried(test, "--require-docker", **NO_ENGINE)
@@ -68,8 +70,8 @@ def test_after():
     namespace.why_unavailable() is not None or namespace.is_inside(), reason="no namespace can be had here"
 )
 def test_results_from_inside_the_namespace_are_reported_outside(tmp_path: Path) -> None:
-    for name in ("conftest.py", "namespaced.py", "waiting.py"):
-        shutil.copy(ROOT / "tests" / name, tmp_path)
+    shutil.copy(ROOT / "tests" / "conftest.py", tmp_path)
+    shutil.copytree(ROOT / "tests" / "support", tmp_path / "support")
     (tmp_path / "test_local.py").write_text(LOCAL_TEST)
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -q\nmarkers =\n  local\n  docker\n")
     code, output = tried("test_local.py", root=tmp_path)

@@ -67,6 +67,7 @@ def splitbrain(python):
     return lambda *arguments, **options: python("-m", "splitbrain", *arguments, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("platform", ["linux"])
 def test_a_campaign_works_without_pidfd_open(splitbrain):
     options = ("--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--rate", "30")
@@ -98,6 +99,7 @@ def test_the_time_limit_ends_the_wait_for_a_silent_pipe(splitbrain):
         assert "time budget" in splitbrain("check", "-", "--time-limit", "0.1", stdin=pipe, code=2).stdout
 
 
+@pytest.mark.slow
 @elsewhere
 def test_a_run_that_was_made_on_linux_is_checked(splitbrain, tmp_path):
     options = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--rate", "30"]
@@ -113,6 +115,7 @@ def test_a_record_is_not_read_through_a_symbolic_link(python, tmp_path):
     assert "BadRecord: link: a symbolic link" in python("-c", program, code=1).stderr
 
 
+@pytest.mark.slow
 @elsewhere
 def test_the_api_and_the_pytest_plugin_work(python, platform, tmp_path):
     (tmp_path / "test_theirs.py").write_text(USERS_TESTS)

@@ -204,6 +204,7 @@ def test_what_is_no_model_is_refused() -> None:
         check(STALE, models.register)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_threads_may_check_at_once() -> None:
     """Two searches that wrote into one graph of states got the numbers of each other's states."""
 

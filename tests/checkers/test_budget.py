@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, Meter
+from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError, Meter
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
@@ -89,13 +89,14 @@ def test_a_dense_graph_of_precedence_is_not_drawn_past_the_budget() -> None:
     history = History.of_operations([*early, *late])
     limit = 10_000_000
     tracemalloc.start()
-    order = build_precedence_graph(history.operations, Meter(Budget(bytes=limit)))
+    with pytest.raises(BudgetExceededError, match="memory"):
+        build_precedence_graph(history.operations, Meter(Budget(bytes=limit)))
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
-    assert order is None
     assert peak < 1.1 * limit
     ticks = iter(range(10_000))
-    assert build_precedence_graph(history.operations, Meter(Budget(seconds=50), lambda: next(ticks))) is None
+    with pytest.raises(BudgetExceededError, match="time"):
+        build_precedence_graph(history.operations, Meter(Budget(seconds=50), lambda: next(ticks)))
 
 
 def many_crashed(count: int, crashed: int) -> History:

@@ -100,6 +100,7 @@ def killed_at(step: str, environment: str, directory: Path) -> int:
     return harness.pid
 
 
+@pytest.mark.slow
 @pytest.mark.leftovers
 @pytest.mark.parametrize("environment", ENVIRONMENTS)
 @pytest.mark.parametrize("step", sweep(FAULT_AT, few=1))

@@ -121,6 +121,7 @@ def test_an_interrupted_run_cleans_up(environment: str, tmp_path: Path) -> None:
         assert things_of(harness) == []
 
 
+@pytest.mark.slow
 @pytest.mark.leftovers
 @pytest.mark.parametrize("environment", [LOCAL_SLOW, DOCKER])
 def test_a_killed_run_leaves_a_readable_directory_and_the_next_run_cleans_up(environment: str, tmp_path: Path) -> None:

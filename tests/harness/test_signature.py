@@ -223,7 +223,9 @@ def test_no_signature_depends_on_what_is_printed(monkeypatch, model, operations,
     monkeypatch.setattr(Operation, "__str__", lambda self: "an operation")
     monkeypatch.setattr(Violation, "table", lambda self: "a window")
     monkeypatch.setattr(display, "format_value", lambda value, depth=0: "a value")
-    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.find._sentence", lambda *_: "it cannot be")
+    monkeypatch.setattr(
+        "splitbrain.checkers.linearizability.counterexample.find.format_sentence", lambda *_: "it cannot be"
+    )
     assert found(*operations, model=model) == signature
 
 

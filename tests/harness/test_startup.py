@@ -84,6 +84,7 @@ assert check(History.of_operations(operations), "register").verdict is Verdict.V
     assert not loaded_by(check, tmp_path) & {"numba", "numpy"}
 
 
+@pytest.mark.slow
 def test_the_loops_are_compiled_for_a_long_history_whose_keys_have_to_be_searched(tmp_path):
     check = """
 from splitbrain import History, Operation, Verdict, check

@@ -91,6 +91,7 @@ def test_sources_without_git_have_the_time_of_their_newest_file(checkout):
     assert str(version_of_build(checkout)) == "0.2.0.dev21000101000000"
 
 
+@pytest.mark.slow
 def test_pip_replaces_an_older_version_by_a_wheel_from_an_archive_of_the_sources(checkout, tmp_path):
     version = str(version_of_build(checkout))
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", cwd=checkout)

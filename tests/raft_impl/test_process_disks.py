@@ -88,6 +88,7 @@ def test_a_slow_disk_delays_what_waits_for_it_and_nothing_else(alone):
     assert read(alone, "during") == "during", "it was only slow"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", [None, "D1"])
 def test_a_kill_on_volatile_disks_loses_what_was_not_synced(servers, mutant):
     """The disks are so slow that nothing is synced any more: sound nodes acknowledge nothing, D1 what it then loses."""

@@ -28,6 +28,7 @@ async def exchange(address, *requests):
     return answers
 
 
+@pytest.mark.slow
 def test_three_nodes_serve_and_survive_the_kill_of_each(servers):
     servers.start()
 
@@ -48,6 +49,7 @@ def test_three_nodes_serve_and_survive_the_kill_of_each(servers):
     assert servers.events("n1", "listening", boot=2)
 
 
+@pytest.mark.slow
 def test_all_nodes_killed_at_once_remember_what_they_acknowledged(servers):
     servers.start()
 
@@ -305,6 +307,7 @@ def test_nodes_that_disagree_about_their_cluster_do_not_talk(servers):
 SNAPSHOTS = ("--snapshot-entries", "50", "--segment-bytes", "3000")
 
 
+@pytest.mark.slow
 def test_logs_stay_small_and_a_new_node_takes_the_place_of_a_damaged_one(servers):
     """As docs/raft.md tells an operator to do it."""
     servers.start(extra=SNAPSHOTS)

@@ -175,6 +175,7 @@ print(len(cluster.trace.records), digest)
 """
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_in_any_process():
     here = Path(__file__).parent
     files = [str(here / "conftest.py"), str(here / "test_random_cluster.py")]

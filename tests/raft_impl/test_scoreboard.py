@@ -55,6 +55,7 @@ def test_a_patch_is_still_found_without_options_chosen_for_it(bug):
     assert scoreboard("--patch", patch, "--plain", "--seeds", 20, "--sound", 0)["missed"] == []
 
 
+@pytest.mark.slow
 def test_a_patch_that_no_longer_applies_is_not_missed_but_a_harmless_one_is(tmp_path):
     stale, harmless = tmp_path / "stale.patch", tmp_path / "harmless.patch"
     stale.write_text("--- a/raft_impl/log.py\n+++ b/raft_impl/log.py\n@@ -1 +1 @@\n-no such line\n+nor this\n")

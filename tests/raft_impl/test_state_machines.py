@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -169,6 +170,7 @@ TestLog = LogMachine.TestCase
 TestWal = WalMachine.TestCase
 
 
+@pytest.mark.slow
 def test_figure_3_holds_whatever_hypothesis_does_to_a_cluster(make_cluster):
     machine = make_cluster_machine(make_cluster)
     case = machine.TestCase()

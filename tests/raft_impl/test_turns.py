@@ -124,6 +124,7 @@ class Leaders:
         return AppendEntries(self.term, previous, term, entries, self.committed)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=300)
 @given(st.data())
 def test_the_saved_log_is_the_one_in_memory_whatever_arrives_in_one_turn(data):
@@ -193,6 +194,7 @@ def torment(seed):
     assert {(one.index, one.entry_term) for one in n3.records if one.kind == "save"} <= entries, seed
 
 
+@pytest.mark.slow
 def test_what_was_acknowledged_survives_any_order_of_messages_ticks_syncs_and_crashes():
     for seed in range(1000):
         torment(seed)

@@ -86,6 +86,7 @@ def contiguous(prev_index, term, data):
 plausible = st.builds(contiguous, st.integers(0, 5), st.integers(1, 9), st.lists(st.binary(max_size=9), max_size=4))
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=300)
 @given(st.lists(st.tuples(st.sampled_from(["n2", "n3", "n9"]), messages | plausible), max_size=12))
 def test_a_node_survives_any_sequence_of_messages(sequence):
@@ -116,6 +117,7 @@ values = st.recursive(scalars, lambda inner: st.lists(inner, max_size=3) | st.di
 operations = st.sampled_from([*OPERATIONS, ""])
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=300)
 @given(operations, values, values, values, st.none() | st.integers(0, 2**64 - 1))
 def test_a_node_answers_any_request_exactly_once_and_can_restart(op, key, value, old, number):

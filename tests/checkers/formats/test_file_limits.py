@@ -135,6 +135,7 @@ def test_a_bomb_is_refused_before_it_has_unpacked(tmp_path: Path) -> None:
         assert sum(map(len, lines.read_blocks())) == len(unpacked)
 
 
+@pytest.mark.slow
 def test_a_small_file_may_pack_as_well_as_it_does(tmp_path: Path) -> None:
     path = file(tmp_path, gzip.compress((WRITE % (1, 1)).encode() + b"\n" * (RATIO_EXEMPT_BYTES - 1000)))
     assert len(formats.read(path)) == 1

@@ -166,7 +166,7 @@ def test_what_is_unfinished_is_asked_of_a_guarded_model() -> None:
 
 def test_the_architecture_keeps_the_guard_in_one_place() -> None:
     """No engine has a handler of its own for what a model raises."""
-    folder = Path(check.__code__.co_filename).parents[1]
+    folder = Path(check.__code__.co_filename).parent
     handlers = [path.name for path in sorted(folder.rglob("*.py")) if "except Exception" in path.read_text()]
     assert handlers == ["validation.py"]
 

@@ -165,6 +165,7 @@ class Faulty(ObjectWorkload):
 """
 
 
+@pytest.mark.slow
 def test_an_accepted_stale_read_does_not_excuse_data_loss(splitbrain, monkeypatch):
     Path("faulty.py").write_text(WORKLOAD)
 

@@ -94,6 +94,7 @@ def test_a_scheduler_that_dies_ends_the_campaign_in_one_line_and_it_can_be_resum
     assert found["counts"]["valid"] == len(places(found)) == 8
 
 
+@pytest.mark.slow
 def test_a_failure_comes_home_whole(splitbrain):
     mixed = [*BROKEN[:-1], "none,C1", "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}"]
     from distributed import LocalCluster

@@ -225,6 +225,7 @@ def test_a_merge_on_a_full_disk_leaves_all_or_nothing(splitbrain, shards, small_
     assert contents(shards) == before
 
 
+@pytest.mark.slow
 def test_an_interrupted_merge_leaves_nothing(splitbrain, shards, tmp_path, monkeypatch):
     def interrupted(*arguments):
         raise KeyboardInterrupt

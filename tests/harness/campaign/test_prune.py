@@ -194,6 +194,7 @@ def test_a_file_that_a_user_adds_after_ours_was_pruned_stays(night, store):
     assert all(path.exists() for path in mine)
 
 
+@pytest.mark.slow
 def test_all_optional_files_that_splitbrain_wrote_go(splitbrain, campaign_of, store):
     campaign = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}", "--shrink-budget", "0")
     (run,) = campaign.glob("000-*")

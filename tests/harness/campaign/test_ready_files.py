@@ -166,6 +166,7 @@ def here(line, tmp_path):
     return line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", sweep(commands(), few=1))
 def test_every_script_ends_as_its_own_campaign_does(script, tmp_path):
     """Each night follows another: a good one must not pass in place of one that fails, or that cannot start."""

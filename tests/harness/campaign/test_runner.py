@@ -90,6 +90,7 @@ def test_whatever_happens_to_a_run_is_a_row_and_not_the_end(splitbrain):
     assert places(found).keys() == {(run["cell"], 1) for run in found["runs"]}
 
 
+@pytest.mark.slow
 def test_a_run_whose_faults_had_no_effect_is_inconclusive(splitbrain):
     no_bridge = ["--nodes", "2", "--nemesis", "partition:bridge", "--interval", "0.4", "--time-limit", "2"]
     code, out, _ = splitbrain("campaign", "--env", "sim", *no_bridge, "--seeds", "1", "--json")
@@ -97,6 +98,7 @@ def test_a_run_whose_faults_had_no_effect_is_inconclusive(splitbrain):
     assert summary(out)["counts"]["inconclusive"] == 1
 
 
+@pytest.mark.slow
 def test_what_failed_before_is_run_first(splitbrain):
     splitbrain("campaign", *BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}")
     mixed = [*BROKEN[:-1], "none,C1", "--seeds", f"{SEEN_BROKEN - 1}..{SEEN_BROKEN + 4}"]
@@ -105,6 +107,7 @@ def test_what_failed_before_is_run_first(splitbrain):
     assert (code, run["seed"], run["verdict"]) == (1, SEEN_BROKEN, "invalid")
 
 
+@pytest.mark.slow
 def test_a_budget_of_runs_ends_it_early_with_every_cell_covered(splitbrain):
     code, out, err = splitbrain(*("campaign", *SHORT), "--nodes", "3,4", "--seeds", "1..50", "--runs", "2", "--json")
     found = summary(out)
@@ -123,6 +126,7 @@ def test_a_budget_of_time_ends_it(splitbrain):
     assert "the budget of 1 s is spent" in err
 
 
+@pytest.mark.slow
 def test_fresh_seeds_are_recorded_and_resumed(splitbrain, tmp_path):
     splitbrain("campaign", *SHORT, "--seeds", "fresh:2", "--runs", "1")
     seeds = json.loads((the_campaign(tmp_path / "store") / "campaign.json").read_text())["seeds"]
@@ -160,6 +164,7 @@ def test_a_plan_in_a_file_is_what_its_options_would_be(splitbrain, tmp_path, cam
     assert Path(summary(out)["campaign"]).name.startswith("night-")
 
 
+@pytest.mark.slow
 def test_the_last_campaign_of_a_plan_is_found_by_the_plan_s_file_whatever_it_is_called(splitbrain, tmp_path):
     (tmp_path / "My Night.toml").write_text(
         'time_limit_s = 1\n[axes]\nenv = "sim"\nnodes = 3\nnemesis = "none"\nrate = 50\n[seeds]\ncount = 1\n'
@@ -211,6 +216,7 @@ def test_killed_at_any_moment_and_resumed_it_is_the_same_campaign(tmp_path):
     assert len(list(campaign.glob("*/job.json"))) == len(found["runs"]) + len(marked) + 1  # the link `latest`
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
 def test_it_is_alone_and_stopped_it_stops_its_runs_and_says_how_to_go_on(tmp_path, splitbrain, number):
     words = ("--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "100000", "--seeds", "2")
@@ -251,6 +257,7 @@ def test_resuming_what_has_ended_runs_nothing(splitbrain, campaign_of):
     assert "1 runs, 1 already completed" in err
 
 
+@pytest.mark.slow
 def test_the_last_campaign_of_the_name_is_resumed(splitbrain):
     _, one, _ = splitbrain("campaign", *SHORT, "--seeds", "1..2", "--runs", "1", "--name", "one", "--json")
     splitbrain("campaign", *SHORT, "--seeds", "1", "--name", "two")
@@ -274,6 +281,7 @@ def test_a_resumed_campaign_whose_plan_changed_is_refused(splitbrain, campaign_o
 # -- shards
 
 
+@pytest.mark.slow
 def test_shards_merged_are_the_whole_in_one_step_or_in_two(splitbrain, tmp_path):
     words = ["campaign", *SHORT, "--nodes", "3,4", "--seeds", "1..2", "--json", "--shard"]
     parts = [summary(splitbrain(*words, f"{index}/3")[1]) for index in (1, 2, 3)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from itertools import pairwise
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -76,6 +77,7 @@ seeds = st.integers(0, 1000)
 ends = st.sampled_from(["ok", "fail", "info"])
 
 
+@pytest.mark.slow
 @given(programs, latencies, seeds, ends)
 @settings(max_examples=50, deadline=None)
 def test_every_generator_obeys_the_rules_of_threads_and_time(simulate, program, latency_ms, seed, end):

@@ -142,6 +142,7 @@ def test_a_quiet_night_is_said_to_be_one(rows):
     assert "No new failure." in campaign_summary.render_campaign_report("night", night, [], night)
 
 
+@pytest.mark.slow
 def test_who_was_tested_is_said_where_a_campaign_ends_and_where_it_is_shown(splitbrain):
     tiny = (
         "--name",
@@ -229,6 +230,7 @@ def sound(campaign_of):
     return campaign_of(*SHORT, "--seeds", "1")
 
 
+@pytest.mark.slow
 def test_a_gate_writes_the_reports_that_it_is_asked_for(splitbrain, broken):
     code, out, err = splitbrain("gate", broken, "--report", "junit,json,markdown,images", "--json")
     assert code == 1
@@ -335,6 +337,7 @@ def test_a_summary_that_cannot_be_written_is_said_and_changes_no_decision(splitb
     )
 
 
+@pytest.mark.slow
 def test_two_campaigns_are_compared(splitbrain, broken):
     sound = summary(splitbrain("campaign", *BROKEN[:-1], "none", "--seeds", f"{SEEN_BROKEN}", "--json")[1])["campaign"]
     code, out, _ = splitbrain("compare", sound, broken)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import html
 import json
 
+import pytest
+
 from splitbrain.harness.report.run_text import SCREEN_LINES, _omit_middle
 from splitbrain.raft_impl.node import Node
 
@@ -31,6 +33,7 @@ def run_and_check_screen(splitbrain, tmp_path, *options):
     return out, checks
 
 
+@pytest.mark.slow
 def test_a_linearizability_failure_keeps_its_counterexample(splitbrain, tmp_path):
     options = ("--mutant", "C1", "--seed", 2, "--nemesis", "all", "--time-limit", 12, "--rate", 200)
     out, checks = run_and_check_screen(splitbrain, tmp_path, *options)

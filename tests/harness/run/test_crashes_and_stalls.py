@@ -120,6 +120,7 @@ def test_a_stale_read_under_leases_and_wrong_clocks_comes_with_a_caveat(name, re
     assert ("Leases and clock faults" in results.reason) == ((name, reads) == ("clock", "lease"))
 
 
+@pytest.mark.slow
 def test_the_bank_finds_a_transaction_that_fails_halfway(monkeypatch):
     options = {**SHORT, "rate": 200, "time_limit": 3, "workload": "bank", "nemesis": "none"}
     simulate(**options).assert_valid()
@@ -132,6 +133,7 @@ def test_a_change_of_membership_is_not_over_while_there_are_learners():
     assert simulate(nodes=3, rate=40, time_limit=20, seed=27, nemesis=nemesis).verdict != "invalid"
 
 
+@pytest.mark.slow
 def test_all_faults_leave_a_stuck_leader_alone_until_it_is_noticed(monkeypatch):
     propose = RaftCore.propose
     monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.term % 5 else None)

@@ -47,6 +47,7 @@ def splitbrain(tmp_path):
         yield run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("client", "options", "verdict", "words"), sweep(CASES, few=2))
 def test_the_verdict_is_right(splitbrain, client, options, verdict, words):
     usual = ["--system", ADAPTER, "--nemesis", "none", "--time-limit", "5", "--seed", "1"]

@@ -143,6 +143,7 @@ def test_a_failure_comes_back_as_the_same_run(replay, runs):
     assert "shortest failing window" in out
 
 
+@pytest.mark.slow
 def test_and_in_another_process_with_another_hash_seed(runs, tmp_path):
     command = [sys.executable, "-m", "splitbrain", "replay", str(runs["failed"]), "--json", "--store", str(tmp_path)]
     for hash_seed in ("1", "77"):

@@ -73,7 +73,7 @@ def test_all_is_right_with_an_adapter_without_mistakes():
     assert code == 0
 
 
-@pytest.mark.parametrize(("mistake", "words"), sweep(MISTAKES, few=5))
+@pytest.mark.parametrize(("mistake", "words"), sweep(MISTAKES, few=1))
 def test_a_mistake_is_named(mistake, words):
     code, steps = attempt("--tuning", f"mistake={mistake}")
     wrong = [step["sentence"] for step in steps.values() if step["outcome"] == "change"]

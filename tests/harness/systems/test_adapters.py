@@ -143,6 +143,7 @@ def stale_run(tmp_path_factory):
     return directory
 
 
+@pytest.mark.slow
 def test_stale_reads_of_the_example_are_found(stale_run):
     results = json.loads((stale_run / "results.json").read_text())
     assert results["checks"]["linearizable"]["verdict"] == "invalid"
@@ -177,6 +178,7 @@ def own_workload(kv):
     return "my work.py"
 
 
+@pytest.mark.slow
 def test_the_commands_that_a_run_names_can_be_pasted(own_workload, capfd):
     options = ["--nodes", "3", "--time-limit", "6", "--interval", "2", "--nemesis", "partition:leader", "--seed", "3"]
     assert call(["run", "--env", "sim", "--workload", own_workload, "--mutant", "Q1", *options]) == 1
@@ -242,6 +244,7 @@ def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
     assert "assert_linearizable" in target.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(namespace.why_unavailable() is not None, reason=str(namespace.why_unavailable()))
 @pytest.mark.parametrize(
     ("command", "code", "words"),

@@ -62,6 +62,7 @@ def test_a_database_holds_in_a_partition(system, tmp_path):
     assert results["operations"]["ok"] > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "system"),
     [("local", "redis"), pytest.param("docker", "postgresql", marks=[pytest.mark.slow, pytest.mark.docker])],
@@ -74,6 +75,7 @@ def test_libfaketime_shifts_the_clock_of_a_database(env, system, tmp_path):
     assert off_ms == pytest.approx([10_000] * len(off_ms), abs=500)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("clock", "reason"),
     sweep(

@@ -448,6 +448,7 @@ def stubborn(tmp_path):
     return tmp_path / "stubborn.py"
 
 
+@pytest.mark.slow
 def test_whatever_clients_leave_running_the_verdict_comes_last(stubborn):
     options = ["--env", "local", "--nodes", "1", "--nemesis", "none", "--time-limit", "1", "--seed", "1"]
     command = [sys.executable, "-m", "splitbrain", "run", "--system", stubborn.name, *options]
@@ -460,6 +461,7 @@ def test_whatever_clients_leave_running_the_verdict_comes_last(stubborn):
     assert (stubborn.parent / "closed").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signals_end_a_run_whose_clients_do_not_end(stubborn, number):
     options = ["--env", "local", "--nodes", "1", "--nemesis", "none", "--time-limit", "1000"]

@@ -130,6 +130,7 @@ def test_a_process_does_one_thing_at_a_time(operations):
         ends[operation.process] = float("inf") if operation.return_time is None else operation.return_time
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verdict", [Verdict.VALID, Verdict.INVALID])
 def test_arbitrary_histories_are_of_both_kinds_and_shrink_to_a_few_operations(verdict):
     """One would do; but which of the smaller ones hypothesis tries is not for us to say: so always from one seed."""

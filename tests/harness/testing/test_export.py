@@ -59,6 +59,7 @@ def test_a_simulated_failure_fails_again(run_of, export, tried, tmp_path):
     result.stdout.fnmatch_lines(["*test_cas_register_sim_c1_seed_2*", "*AssertionError: invalid: *ey 1: *"])
 
 
+@pytest.mark.slow
 def test_and_passes_once_the_bug_is_gone(run_of, export, tried, tmp_path):
     export(run_of(*BROKEN, "--mutant", "C1"))
     kept = tmp_path / "test_kept.py"
@@ -66,6 +67,7 @@ def test_and_passes_once_the_bug_is_gone(run_of, export, tried, tmp_path):
     tried().assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_an_explicit_schedule_is_kept(run_of, export, tried, tmp_path):
     run = run_of("--nodes", "3", "--time-limit", "3", "--rate", "50", "--interval", "1", "--nemesis", "kill")
     run_in_docker = json.loads((run / "test.json").read_text())

@@ -57,12 +57,14 @@ def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
     assert "as recorded" in replayed.stdout
 
 
+@pytest.mark.slow
 def test_without_docker_it_is_skipped_with_the_reason(tried):
     result = tried(one('env="docker", seeds=[1]'))
     result.assert_outcomes(skipped=1)
     result.stdout.fnmatch_lines(["SKIPPED*--env docker: no Docker Engine answers at unix:///nowhere/docker.sock*"])
 
 
+@pytest.mark.slow
 def test_where_docker_is_required_that_is_an_error(tried):
     result = tried(one('env="docker", seeds=[1]'), "--require-docker")
     result.assert_outcomes(errors=1)
@@ -139,6 +141,7 @@ def test_no_run_begins_after_the_budget(tried):
     result.stdout.fnmatch_lines(["SKIPPED*the budget of 0.001 s is spent*"])
 
 
+@pytest.mark.slow
 def test_workers_of_xdist_share_the_work_and_the_seed(tried):
     body = "print('used', splitbrain_run.test.seed); assert splitbrain_run.verdict == 'unknown'"
     text = one(QUICK, body) + one(f"{QUICK}, seeds=[1, 2, 3]").replace("test_it", "test_seeds")

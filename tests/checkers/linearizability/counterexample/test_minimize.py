@@ -49,6 +49,7 @@ def smaller(window: Sequence[Operation], judge: Model, blocked: Operation) -> It
             yield [one for place, one in enumerate(window) if place not in group]
 
 
+@pytest.mark.slow
 def test_no_deletion_that_is_allowed_makes_a_shortest_window_smaller() -> None:
     tried = 0
     for violation, *_ in violations():

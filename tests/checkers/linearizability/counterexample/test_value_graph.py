@@ -69,6 +69,7 @@ def test_a_value_that_nobody_wrote_has_no_cycle_but_is_marked() -> None:
     assert "node unwritten" in picture
 
 
+@pytest.mark.slow
 def test_a_linearizable_history_has_no_cycle_and_an_edge_is_what_real_time_says() -> None:
     model, judged = models.cas_register(0), 0
     for seed in range(2000):

@@ -94,6 +94,7 @@ def on_a_terminal(command: list[str], columns: int, directory: Path) -> str:
 SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", sweep([40, 80, 200], few=1))
 def test_on_a_terminal_the_name_of_a_run_and_its_command_are_whole(columns: int, tmp_path: Path) -> None:
     store = tmp_path / ("deep/" * 12) / "store"
@@ -108,6 +109,7 @@ def test_on_a_terminal_the_name_of_a_run_and_its_command_are_whole(columns: int,
     assert str(Path(directory).relative_to(store)) in listed
 
 
+@pytest.mark.slow
 def test_the_command_after_an_export_can_be_copied(tmp_path: Path) -> None:
     words = ["run", "--env", "sim", "--nodes", "3", "--time-limit", "2", "--seed", "1", "--directory", "run"]
     assert subprocess.run([*SPLITBRAIN, *words], cwd=tmp_path, capture_output=True, timeout=DEADLINE_S).returncode in (
@@ -124,6 +126,7 @@ def test_the_command_after_an_export_can_be_copied(tmp_path: Path) -> None:
         assert not command[1].startswith("-")
 
 
+@pytest.mark.slow
 def test_keys_from_a_history_are_not_acted_upon(tmp_path: Path) -> None:
     key = "[bold]\x1b[31m\n::error::x :kill:one"
     events = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 2)]

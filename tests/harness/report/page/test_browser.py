@@ -108,6 +108,7 @@ def test_hovering_tells_all_about_an_operation(opened: Opened) -> None:
     assert "line" in told
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_it_is_accessible(browser: Browser, path: Path, scheme: Literal["light", "dark"]) -> None:
     opened = Opened(browser, path, scheme)

@@ -170,6 +170,7 @@ def test_many_may_read_at_once(client: Client) -> None:
         assert {response.status for response, _ in readers.map(client.get, paths)} == {200}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "status", "said"),
     [
