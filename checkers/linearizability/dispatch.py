@@ -289,7 +289,7 @@ class KeyDecisions:
 
     @property
     def answer(self) -> Answer:
-        """The answer for the first key without a linearization, or LINEARIZED."""
+        """The answer for the first key without a linearization, or LINEARIZABLE."""
         shared_answer = self._shared_search and self._shared_search.answer(self._meter)
         if shared_answer:
             return shared_answer

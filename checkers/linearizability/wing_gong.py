@@ -54,7 +54,7 @@ def search(operations: Sequence[Operation], model: Model, meter: Meter) -> Decis
 
 
 def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Meter) -> Decision:
-    """Return the decision of `search`. Raises SpentError."""
+    """Return the decision of `search`. Raises BudgetExceededError."""
     graph = build_precedence_graph(operations, meter)
     reductions = _Reductions(operations, model)
     graph.add_edges_from(reductions.order_equivalent_operations())
@@ -95,7 +95,7 @@ def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Me
 
 
 def build_precedence_graph(operations: Sequence[Operation], meter: Meter) -> "nx.DiGraph[int]":
-    """Return the transitive reduction of real-time precedence. Raises SpentError.
+    """Return the transitive reduction of real-time precedence. Raises BudgetExceededError.
 
     The nodes are indexes. There is an edge from `a` to `b` if `a` returned before `b` was called, and no operation was
     both called and returned in between. O(n log n + edges), with up to n^2 / 4 edges.
@@ -187,7 +187,7 @@ class _Cache:
         self._entry_size, self._meter = operation_count // 8 + BYTES_PER_CACHE_ENTRY, meter
 
     def add(self, linearized: int, state: State) -> bool:
-        """Add a configuration, and return whether it is new. Raises SpentError."""
+        """Add a configuration, and return whether it is new. Raises BudgetExceededError."""
         key = linearized, exact_key(state)
         if key in self._visited:
             return False
@@ -202,6 +202,6 @@ def _frame_size(config: Configuration) -> int:
 
 
 def _charge(meter: Meter, steps: int = 0, size: int = 0) -> None:
-    """Count steps and bytes against the budget, and raise SpentError if it is exceeded."""
+    """Count steps and bytes against the budget, and raise BudgetExceededError if it is exceeded."""
     if not meter.spend(steps, size):
         raise BudgetExceededError(meter.exhausted)
