@@ -63,4 +63,5 @@ def runs_needed(failures: int, rate: float, confidence: float = 0.95) -> int:
 
 
 def _log_choose(total: int, count: int) -> float:
+    """Return the natural logarithm of the binomial coefficient, `total` choose `count`."""
     return math.lgamma(total + 1) - math.lgamma(count + 1) - math.lgamma(total - count + 1)

@@ -50,6 +50,7 @@ def parse_rule_and_shape(reason: str, detail: str) -> tuple[str, str]:
 
 
 def _parse_row(match: re.Match[str]) -> _PrintedOperation:
+    """Convert a matched row of a printed counterexample to an operation."""
     status, _, actual = match["outcome"].partition(", saw ")
     kind = match["f"] if status == "ok" or match["f"] == "read" else f"{match['f']} {status}"
     arguments = match["argument"] or (match["key"] if match["f"] == "cas" else None) or "null"

@@ -112,9 +112,11 @@ class OpenRegistry(Registry[type[T]]):
         return (*names, location) if is_only else tuple(names)
 
     def _extends_base(self, value: object) -> bool:
+        """Return whether the value is a subclass of the registry's base class."""
         return isinstance(value, type) and issubclass(value, cast(type, _import_attribute(self._base)))
 
     def _load(self, name: str) -> object:
+        """Import and return the object that a user's file, a module or an entry point provides under this name."""
         if self.is_user_code(name):
             location, _, attribute = name.partition(":")
             module = _load_module(location)
@@ -144,6 +146,7 @@ class OpenRegistry(Registry[type[T]]):
         return self._error(name, f"must be one of {known}, a file such as kv.py, or package.module:Class")
 
     def _error(self, name: str, problem: str) -> UsageError:
+        """Return a `UsageError` of the form `--option name: problem`."""
         return UsageError(f"--{self._option} {short(name)}: {short(problem, 500)}")
 
 

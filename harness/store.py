@@ -73,14 +73,17 @@ class RunDirectory(msgspec.Struct, frozen=True):
 
     @property
     def history(self) -> Path:
+        """The path of `history.jsonl`."""
         return self.path / HISTORY
 
     @property
     def definition(self) -> Path:
+        """The path of `test.json`."""
         return self.path / DEFINITION
 
     @property
     def results(self) -> Path:
+        """The path of `results.json`."""
         return self.path / RESULTS
 
     @property
@@ -90,10 +93,12 @@ class RunDirectory(msgspec.Struct, frozen=True):
 
     @property
     def report(self) -> Path:
+        """The path of the text report."""
         return self.path / REPORT
 
     @property
     def page(self) -> Path:
+        """The path of the HTML report."""
         return self.path / PAGE
 
     def lines(self) -> dict[str, int]:

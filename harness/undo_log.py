@@ -184,7 +184,7 @@ class NullUndoLog:
         self._next = 0
 
     def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
-        """Return a new entry number."""
+        """Return a new entry number, without recording anything."""
         self._next += 1
         return self._next
 

@@ -183,6 +183,7 @@ def _describe_if_symlink(path: Path) -> str | None:
 
 
 def _size_limit() -> int:
+    """Return the maximum size of a record in bytes, which an environment variable may override. Raises `UsageError`."""
     setting = os.environ.get(_LIMIT_VARIABLE)
     if setting is None:
         return MAX_RECORD_BYTES

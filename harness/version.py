@@ -37,6 +37,7 @@ def version_to_build() -> str:
 
 
 def _format_version(seconds: int, commit: str) -> str:
+    """Return the development version for a commit time, with the commit's hash appended if it is known."""
     stamp = time.strftime("%Y%m%d%H%M%S", time.gmtime(seconds))
     return f"{_NEXT_RELEASE}.dev{stamp}+g{commit}" if commit else f"{_NEXT_RELEASE}.dev{stamp}"
 

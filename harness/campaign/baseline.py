@@ -92,9 +92,11 @@ class AcceptedFailure(msgspec.Struct, frozen=True):
 
     @property
     def is_legacy(self) -> bool:
+        """Whether the entry was written by an earlier release: it is marked as legacy, or has no scope."""
         return self.legacy or self.scope is None
 
     def applies_to(self, row: Row) -> bool:
+        """Return whether the entry's scope includes the run. An entry without a scope applies to every run."""
         return self.scope is None or self.scope.includes(row.cell, row.spellings)
 
     def __str__(self) -> str:
@@ -134,6 +136,7 @@ class Baseline(msgspec.Struct, frozen=True):
         ]
 
     def accepts(self, row: Row, signature: Signature | None) -> bool:
+        """Return whether any entry accepts the failure of `row` with this signature."""
         return bool(self.find(row, signature))
 
     def accepts_exactly(self, row: Row) -> bool:

@@ -63,7 +63,7 @@ class RepeatedTest(msgspec.Struct, frozen=True):
 
     @property
     def flaky(self) -> bool:
-        """Whether its verdicts differed."""
+        """Whether the runs of this test had different verdicts."""
         return 0 < self.invalid < self.runs
 
 

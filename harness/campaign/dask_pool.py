@@ -153,6 +153,7 @@ def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_a
 
 
 def pack_run(run: RemoteRun) -> bytes:
+    """Serialize the run as compressed MessagePack."""
     return zlib.compress(msgspec.msgpack.encode(run))
 
 

@@ -123,14 +123,17 @@ class CampaignDirectory:
 
     @property
     def summary(self) -> Path:
+        """The path of `summary.json`."""
         return self.path / SUMMARY
 
     @property
     def report(self) -> Path:
+        """The path of the Markdown report."""
         return self.path / "report.md"
 
     @property
     def page(self) -> Path:
+        """The path of the HTML report."""
         return self.path / PAGE
 
     @property

@@ -145,6 +145,7 @@ def _require_usable(entry: CampaignEntry, now: float, action: str) -> None:
 
 
 def _build_unusable_error(entry: CampaignEntry, problem: str, action: str) -> UsageError:
+    """Return the error that the plan's newest campaign has `problem`, and so is unfit for `action`."""
     return UsageError(f"{entry.campaign.path}: the newest campaign of {entry.plan} {problem}, or name one to {action}")
 
 

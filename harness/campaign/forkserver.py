@@ -74,6 +74,7 @@ def terminate_with_parent(parent: int) -> None:
 
 
 def _send_reply(number: int) -> None:
+    """Write the number as one line to the campaign's process, over the socket that is this process's stdin."""
     os.write(sys.stdin.fileno(), b"%d\n" % number)
 
 

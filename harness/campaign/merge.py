@@ -130,6 +130,7 @@ def _hides_failure(selected: Row, dropped: Row) -> bool:
 
 
 def _select_worst_runs(audits: Sequence[Audit]) -> dict[str, RunRecord]:
+    """Return the run with the worst outcome for each job key, across all shards."""
     worst: dict[str, RunRecord] = {}
     for record in (record for audit in audits for record in audit.records):
         if record.job not in worst or _rank_severity(record) < _rank_severity(worst[record.job]):

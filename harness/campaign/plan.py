@@ -65,6 +65,7 @@ class _OptionValidator:
         return {**handler(core), **self._schema_constraints()}
 
     def _schema_constraints(self) -> dict[str, Any]:
+        """Return the JSON Schema keywords for the option's choices or range."""
         if self._option.choices:
             return {"enum": list(self._option.choices)}
         if self._option.kind is str:
@@ -74,6 +75,7 @@ class _OptionValidator:
         return {**minimum, "maximum": self._option.maximum, **word}
 
     def _validate(self, value: object) -> object:
+        """Return the value unchanged. Raises `ValueError` if the option does not accept it."""
         if (problem := self._option.find_problem(value)) is not None:
             raise ValueError(problem)
         return value
@@ -85,6 +87,7 @@ def _validate_threshold(value: str) -> str:
 
 
 def _parse_keep(value: object) -> object:
+    """Return `all`, `failures`, or a number of runs as an integer. Raises `ValueError` for anything else."""
     if isinstance(value, str) and re.fullmatch(r"[0-9]{1,18}", value):
         return int(value)
     if value in ("all", "failures") or (isinstance(value, int) and 0 <= value <= MAX_SEED):
@@ -192,6 +195,7 @@ class Seeds(_StrictModel):
 
     @model_validator(mode="after")
     def _require_exactly_one(self) -> Seeds:
+        """Raise `ValueError` unless exactly one way to choose seeds is set, or if the range is malformed."""
         present = [name for name in _SEED_SETTINGS if getattr(self, name) is not None]
         if len(present) != 1:
             raise ValueError(f"give exactly one of {', '.join(_SEED_SETTINGS)}, not {' and '.join(present) or 'none'}")
@@ -245,6 +249,7 @@ class StoreBudget(_StrictModel):
 
     @property
     def is_bounded(self) -> bool:
+        """Whether there is a limit on age or on disk space."""
         return self.days is not None or self.disk_mb is not None
 
 
@@ -299,6 +304,7 @@ class Plan(_StrictModel):
 
     @model_validator(mode="after")
     def _validate_hosts(self) -> Plan:
+        """Raise `ValueError` unless `hosts` is set exactly when an environment uses existing hosts."""
         if self.uses_existing_hosts != (self.hosts is not None):
             unused = f"only {join_alternatives(EXISTING_HOST_ENVIRONMENTS)} has machines; omit it"
             problem = unused if self.hosts else f"missing; for example hosts = {EXAMPLE!r}"
@@ -307,6 +313,7 @@ class Plan(_StrictModel):
 
     @model_validator(mode="after")
     def _validate_run_count(self) -> Plan:
+        """Raise `ValueError` if the plan has more than `MAX_RUNS` runs."""
         cells = math.prod(len(values) for _, values in self.axes)
         if cells * self.seeds.number > MAX_RUNS:
             problem = f"{cells} cells with {self.seeds.number} seeds are more than {MAX_RUNS} runs"
@@ -316,6 +323,7 @@ class Plan(_StrictModel):
 
     @model_validator(mode="after")
     def _validate_operation_count(self) -> Plan:
+        """Raise `ValueError` if one run, or the whole campaign, would have too many operations."""
         rates = [max(MIXED_RATES) if isinstance(rate, str) else rate for rate in self.axes.rate]
         max_operations = max(rates) * self.time_limit_s
         if max_operations > MAX_OPERATIONS:

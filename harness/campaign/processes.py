@@ -75,6 +75,7 @@ class RunProcess:
         return True
 
     def signal_group(self, number: signal.Signals) -> None:
+        """Send the signal to the run's process group, if the group still exists."""
         with suppress(ProcessLookupError):
             os.killpg(self.pid, number)
 

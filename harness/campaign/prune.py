@@ -166,6 +166,7 @@ class _Pruner:
 
     @property
     def reduced_count(self) -> int:
+        """The number of distinct runs that have had files deleted."""
         return len({row.run for rows in self._reduced_rows.values() for row in rows})
 
     def exceeds(self, max_bytes: float) -> bool:
@@ -238,6 +239,7 @@ class _Pruner:
             self._notify(f"not pruned: {error}")
 
     def reduce_to_results(self, candidate: _Candidate) -> None:
+        """Delete the files of the candidate's valid runs, except their results."""
         self._reduce(candidate, "results")
 
     def drop_valid_runs(self, candidate: _Candidate) -> None:
@@ -284,6 +286,7 @@ class _Pruner:
                 self._subtract_freed(freed)
 
     def _subtract_freed(self, freed_bytes: int) -> None:
+        """Lower the store's estimated size, and note that the links and the catalogue are out of date."""
         self.size_bytes -= freed_bytes
         self._is_synced = False
 
@@ -338,6 +341,7 @@ class _Pruner:
         )
 
     def _measure_store(self) -> None:
+        """Update `size_bytes` and the average size of a run's entry in the catalogue."""
         self.size_bytes = self._measure_tree(str(self._store))
         runs = sum(path.is_dir() and self._exists(path) for path in self._store.glob("*/*"))
         self._row_bytes = self._measure_tree(self._catalogue_file) // max(runs, 1)

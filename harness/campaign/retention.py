@@ -90,11 +90,13 @@ class Retention:
         return pruned
 
     def _reduce_to_results(self, row: Row) -> Row:
+        """Delete the run's files except its results, remember it for further pruning, and return its new row."""
         reduced = self._prune(row, "results")
         self._reduced_runs.append(reduced)
         return reduced
 
     def _prune(self, row: Row, keeps: str) -> Row:
+        """Reduce the run's files to the level `keeps`, update the disk usage, and return its new row."""
         before = self._measure_run(row) if self._max_bytes is not None else 0
         pruned = reduce_run(self._store, row, keeps)
         self._used_bytes += self._measure_run(row) - before if self._max_bytes is not None else 0

@@ -47,6 +47,7 @@ class Job(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> str:
+        """The job's number and seed, such as `003-17`, which name its run directory."""
         return f"{self.number:03d}-{self.seed}"
 
 

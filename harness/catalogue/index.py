@@ -321,10 +321,12 @@ class Catalogue:
         return {run for (run,) in self._connection.execute(query, [f"{folder}/", f"{folder}0"])}
 
     def _record_mtime(self, folder: str, modified_ns: int) -> None:
+        """Store the modification time of a top-level folder in the catalogue."""
         with self._connection:
             self._connection.execute("INSERT OR REPLACE INTO folders VALUES (?, ?)", [folder, modified_ns])
 
     def remove(self, runs: Iterable[str]) -> None:
+        """Delete these runs from the catalogue. Their directories are not touched."""
         deleted = [(run,) for run in runs]
         with self._connection as connection:
             connection.executemany("DELETE FROM runs WHERE run = ?", deleted)
@@ -461,10 +463,12 @@ def _extract_columns(row: Row) -> tuple[object, ...]:
 
 
 def _format_placeholders(values: Sequence[object]) -> str:
+    """Return one SQL placeholder per value, such as `?, ?, ?`."""
     return ", ".join("?" * len(values))
 
 
 def _list_folders(store: Path) -> list[str]:
+    """Return the names of the store's top-level directories that may be runs or contain runs."""
     with os.scandir(store) as entries:
         return [entry.name for entry in entries if _is_visible_directory(entry)]
 

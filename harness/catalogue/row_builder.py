@@ -75,10 +75,12 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def finished(self) -> bool:
+        """Whether the run has a row with one of the `FINISHED_OUTCOMES`."""
         return self.row is not None and self.row.verdict in FINISHED_OUTCOMES
 
     @property
     def job(self) -> str:
+        """The key of the run's job: its directory name without the attempt number."""
         return parse_run_name(self.run.name)[0]
 
 
@@ -220,6 +222,7 @@ def parse_run_name(name: str) -> tuple[str, int]:
 def _build_row(
     store: Path, run: Path, assignment: Assignment, verdict: Outcome, ended: str, reason: str, seconds: float
 ) -> Row:
+    """Return a row with the assignment and the outcome, but without any data from the run's results."""
     return Row(
         run=str(run.relative_to(store)),
         campaign=assignment.campaign,

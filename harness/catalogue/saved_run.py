@@ -257,6 +257,7 @@ def read_test(directory: Path) -> SavedTest:
 
 
 def _read_test_as_saved(directory: Path) -> SavedTest:
+    """Return `test.json` without upgrading legacy names; an empty test if the file is absent or invalid."""
     return read_json(directory / DEFINITION, SavedTest) or SavedTest()
 
 
@@ -299,6 +300,7 @@ def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) ->
 
 
 def _compute_statistics(events: Sequence[Event], periods: Sequence[FaultPeriod]) -> Statistics | None:
+    """Return the statistics of a history, or None if its numbers overflow."""
     try:
         return statistics(events, periods)
     except OverflowError:  # the history has absurdly large timestamps

@@ -219,6 +219,7 @@ def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
 
 
 def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) -> Executor:
+    """Return the executor for `--engine`: a local process pool or Dask. Raises `UsageError` for invalid options."""
     if name == "pool":
         from splitbrain.harness.campaign.pool import run_all
 
@@ -314,6 +315,7 @@ def _print_schema() -> None:
 
 
 def _print_dry_run(plan: Plan, store: Path, shard_spec: tuple[int, int], terminal: Terminal) -> None:
+    """Print the estimated duration of the plan, without running it."""
     from splitbrain.harness.campaign.create import estimate_campaign
 
     estimate = estimate_campaign(plan, store, shard_spec)

@@ -42,6 +42,7 @@ def _check_run(run: Path) -> Check:
 
 
 def _to_json(run: Path, check: Check) -> dict[str, object]:
+    """Return the object that `--json` prints for one run."""
     row = {"path": printable(str(run)), "verdict": str(check.verdict), "reason": printable(check.reason)}
     return {**row, "details": [printable(line) for line in check.detail.splitlines()]}
 

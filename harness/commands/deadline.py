@@ -50,6 +50,7 @@ def call_with_deadline(seconds: float, function: Callable[[], T]) -> T:
 
 
 def _call_in_thread(seconds: float, function: Callable[[], T]) -> T:
+    """Return the result of calling `function` in a daemon thread. On timeout, abandon it and raise `KilledError`."""
     from concurrent.futures import Future
 
     outcome: Future[T] = Future()

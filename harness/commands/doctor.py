@@ -93,6 +93,7 @@ def doctor_command(
 
 
 def _diagnose(check: Requirement) -> Diagnosis:
+    """Run the requirement's probe, and return what it found, or why it failed and the remedy."""
     try:
         return Diagnosis(check.name, True, check.probe(), check.needed_for, "")
     except (Missing, EnvironmentFailure, OSError, subprocess.TimeoutExpired) as reason:
@@ -132,6 +133,7 @@ def _first_output_line(*command: str) -> str:
 
 
 def _probe_user_namespaces() -> str:
+    """Return `allowed` if this user can create user, network and PID namespaces. Raises `Missing` otherwise."""
     _probe_program("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "true")
     return "allowed" if os.geteuid() else "allowed (checked as root)"
 
@@ -152,6 +154,7 @@ def _probe_iptables_rule(rule: tuple[str, ...]) -> str:
 
 
 def _probe_faketime() -> str:
+    """Return the path of libfaketime. Raises `Missing` if it is not installed."""
     path = find_library()
     if not path:
         raise Missing("not installed")
@@ -159,6 +162,7 @@ def _probe_faketime() -> str:
 
 
 def _probe_debootstrap() -> str:
+    """Return the path of debootstrap. Raises `Missing` if it is not installed, or if this user is not root."""
     path = _probe_program("debootstrap")
     if os.geteuid() != 0:
         raise Missing(f"{path}, but it needs root")
@@ -166,12 +170,14 @@ def _probe_debootstrap() -> str:
 
 
 def _probe_fuse() -> str:
+    """Return the path of the FUSE device. Raises `Missing` if there is none."""
     if not Path("/dev/fuse").exists():
         raise Missing("no /dev/fuse")
     return "/dev/fuse"
 
 
 def _probe_free_disk() -> str:
+    """Return the free space in /var/tmp as text. Raises `Missing` if it is too small."""
     free = shutil.disk_usage("/var/tmp").free
     if free < _MIN_FREE_DISK_BYTES:
         raise Missing(f"{free / 1e9:.1f} GB")
@@ -191,6 +197,7 @@ def _require_engine() -> DockerEngine:
 
 
 def _query_engine(description: str, work: Callable[[DockerClient], str]) -> str:
+    """Call `work` with a Docker client, under a timeout, and return its result."""
     return asyncio.run(_require_engine().call(description, work, _TIMEOUT_S))
 
 
@@ -210,6 +217,8 @@ def _find_node_image(client: DockerClient) -> str:
 
 
 def _probe_net_admin() -> str:
+    """Run iptables in a container with NET_ADMIN, and return a confirmation. Raises if that fails."""
+
     def ask(client: DockerClient) -> str:
         client.containers.run(
             _find_node_image(client),

@@ -79,6 +79,7 @@ class GateOptions:
         return [f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, [])]
 
     def _specified_values(self, names: Sequence[str]) -> dict[str, Any]:
+        """Return the values of the named options that are not None."""
         return {name: value for name in names if (value := getattr(self, name)) is not None}
 
 
@@ -155,6 +156,7 @@ class GateRunner:
         self._annotate_on_github(result)
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
+        """With `--write-baseline`, write a baseline that accepts the failures in `rows`, and print its new entries."""
         from splitbrain.harness.campaign import baseline
 
         if (path := self._options.write_baseline) is not None:
@@ -213,6 +215,7 @@ def print_decision(result: GateResult, terminal: Terminal) -> None:
 
 
 def _parse_reports(text: str | None) -> list[str]:
+    """Split the comma-separated value of `--report`. Raises `UsageError` for an unknown kind."""
     kinds = [kind.strip() for kind in text.split(",")] if text else []
     if unknown := [kind for kind in kinds if kind not in REPORTS]:
         raise UsageError(f"--report {', '.join(unknown)}: no such report; choose from {', '.join(REPORTS)}")
@@ -231,6 +234,7 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
+    """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
     from splitbrain.harness.report import failure_examples, junit, markdown, shrink_text
 
     name, decision = result.campaign.name, result.decision

@@ -39,6 +39,7 @@ def parse_conventions(
 
 
 def _parse_field(argument: str) -> tuple[str, str]:
+    """Parse `ROLE=NAME` from `--field` into (role, name), without a leading colon in the name. Raises `UsageError`."""
     role, _, name = argument.partition("=")
     if role not in ROLES or not name:
         raise UsageError(f"--field {argument}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
@@ -46,6 +47,7 @@ def _parse_field(argument: str) -> tuple[str, str]:
 
 
 def require_level(isolation: str | None) -> None:
+    """Raise `UsageError` unless `isolation` is None or the name of an isolation level."""
     if isolation is not None:
         from splitbrain.checkers.transactions.levels import LEVELS
 
@@ -53,6 +55,7 @@ def require_level(isolation: str | None) -> None:
 
 
 def require_choice(option: str, value: str, *choices: Choice) -> Choice:
+    """Return the choice that equals `value`. Raises `UsageError` if there is none."""
     for choice in choices:
         if value == choice:
             return choice

@@ -129,6 +129,7 @@ class Replay:
                 self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failure or results.reason}")
 
     def _build_test(self, number: int) -> Test:
+        """Return the validated test for replay `number`, counted from 0."""
         return validate_test(
             build_replay_test(self.artefact, self.environment, number, self.aim_anew), runs_own_code=True
         )
@@ -140,6 +141,7 @@ class Replay:
 
     @property
     def outcomes(self) -> list[Results]:
+        """The results of the replays so far, in order."""
         return [results for _, results in self.runs]
 
     @property
@@ -173,6 +175,7 @@ class Replay:
 
     @property
     def difference(self) -> Difference | None:
+        """The first difference between the recorded run and the first replay; None if none is known."""
         try:
             return first_difference(self.recorded, self.runs[0][0].path) if self.matches_recording is False else None
         except OSError:  # the recorded run is unreadable
@@ -190,6 +193,7 @@ class Replay:
         self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}")
 
     def _digest_lines(self) -> list[str]:
+        """Return lines that compare the first replay's digest with the recorded one, and show any difference."""
         if self.matches_recording is None:
             return []
         recorded, replayed = self.artefact.digest, self.outcomes[0].digest
@@ -205,6 +209,7 @@ class Replay:
         return [*lines, "the first difference is unknown: the recorded run is not available"]
 
     def _format_summary(self) -> str:
+        """Return the sentence that says whether the failure reproduced, or in how many of the replays."""
         if self.has_diverged:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
             return f"not the recorded run ({versions}); this one is {self.outcomes[0].verdict}"

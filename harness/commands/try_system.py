@@ -110,6 +110,7 @@ def _choose_real_environment(name: str, has_image: bool) -> str:
 
 
 def _exit_code(findings: Sequence[Finding]) -> int:
+    """Return the exit code: invalid if a step failed, else unknown if a step was skipped, else valid."""
     outcomes = {finding.outcome for finding in findings}
     if Outcome.CHANGE in outcomes:
         return exit_codes.INVALID

@@ -141,6 +141,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._address_book = AddressBook(primary, dict(zip(self.nodes, discovered, strict=True)))
 
     async def _find_faketime(self, node: Node) -> None:
+        """Store the variables that enable libfaketime on the node. Raises `UsageError` if it is not installed there."""
         variables = await self._call_agent(node, "faketime")
         if variables is None:
             raise UsageError(f"--clock libfaketime: not found on {node}: install the package libfaketime there")
@@ -150,6 +151,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
 
     async def _find_partition_obstacle(self) -> Mapping[Capability, str]:
+        """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
         await self._refresh_addresses()
         for node in self.nodes if Capability.PARTITION in self.capabilities else ():
             ipv6_address = next(
@@ -161,6 +163,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return {}
 
     async def _find_clock_obstacle(self) -> Mapping[Capability, str]:
+        """Return why libfaketime cannot set some node's clock, keyed by capability. Empty if it can, or is not used."""
         if not self._uses_faketime:
             return {}
         reasons = await self.on_all(self.nodes, lambda node: self._call_agent(node, "clock_obstacle"))
@@ -203,6 +206,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self.start(node)
 
     async def _write_files(self, node: Node) -> None:
+        """Write the files that the system's adapter defines for the node, through its agent."""
         for name, text in self._system.described(
             "files", self._locations[node], list(self._locations.values())
         ).items():
@@ -326,6 +330,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self._write_node_file(node, self._locations[node].disk, json.dumps(asdict(setting)))
 
     async def _write_node_file(self, node: Node, path: str, text: str) -> None:
+        """Write a file into the node's directory. Only the last component of `path` is used."""
         await self._call_agent(node, "write", name=PurePosixPath(path).name, text=text)
 
     # -- members
@@ -335,6 +340,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._locations[node] = replace(self._locations[node], member=next_member_name(self.member(node)[0]))
 
     def member(self, node: Node) -> tuple[str, str]:
+        """Return the member's name and `host:port`; for a founding member, the node's name and an empty string."""
         location = self._locations[node]
         return (location.member, f"{location.address}:{location.port}") if location.member else (node, "")
 

@@ -99,6 +99,7 @@ class AgentLink:
         return EnvironmentFailure(self._loss_message)
 
     async def _ensure_session(self) -> _Session:
+        """Return the current session, connecting first if there is none or it was lost."""
         async with self._lock:
             if self._session is None or self._session.is_lost:
                 self._session = _Session(await self._connect(), asyncio.get_running_loop())
@@ -149,6 +150,7 @@ class _Session:
         self._channel.close()
 
     def _write_requests(self) -> None:
+        """Send queued requests until the session is closed or fails. Runs in its own thread."""
         try:
             while (data := self._outgoing.get()) is not None:
                 self._channel.send(data)
@@ -156,6 +158,7 @@ class _Session:
             self._call_in_loop(self._fail, error)
 
     def _read_replies(self) -> None:
+        """Pass each reply to the event loop until the channel ends, then fail the session. Runs in its own thread."""
         buffer, decode = b"", msgspec.json.Decoder(_Reply).decode
         try:
             while data := self._channel.receive():
@@ -169,17 +172,20 @@ class _Session:
         self._call_in_loop(self._fail, ConnectionResetError(reason))
 
     def _call_in_loop(self, callback: Callable[[V], None], value: V) -> None:
+        """Schedule `callback(value)` on the event loop from another thread. A closed loop marks the session lost."""
         try:
             self._loop.call_soon_threadsafe(callback, value)
         except RuntimeError:  # the loop is closed, so no request is waiting
             self.is_lost = True
 
     def _deliver(self, reply: _Reply) -> None:
+        """Complete the future of the request that the reply answers, if it is still pending."""
         future = self._pending.pop(reply.id, None)
         if future is not None and not future.done():
             future.set_result(reply)
 
     def _fail(self, error: OSError) -> None:
+        """Mark the session as lost, and fail all pending requests with `error`."""
         self.is_lost = True
         waiting, self._pending = self._pending, {}
         for future in waiting.values():

@@ -50,6 +50,7 @@ async def run_in_thread(name: str, work: Callable[[], T], deadline_s: float) -> 
 
 
 def _start_thread(name: str, work: Callable[[], T]) -> Future[T]:
+    """Run `work` in a new daemon thread, and return a future for its result or exception."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()  # so that it cannot be cancelled from outside
 

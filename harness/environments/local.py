@@ -87,6 +87,7 @@ class LocalEnvironment(AgentEnvironment):
             raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
 
     async def _create_networks(self) -> NodeNetworks:
+        """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
         try:
             return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NETWORK_SETUP_TIMEOUT_S)
         except OSError as error:
@@ -94,6 +95,7 @@ class LocalEnvironment(AgentEnvironment):
             raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
 
     def _prepare_root(self) -> Path:
+        """Return the directory for the nodes' files, creating a scratch directory if none was given."""
         if self._directory is None:
             self._scratch = ScratchDirectory(_PREFIX)
             return self._scratch.path

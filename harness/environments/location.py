@@ -44,6 +44,7 @@ class NodeLocation(msgspec.Struct, frozen=True):
 
     @property
     def trace(self) -> str:
+        """The path of the node's trace file."""
         return f"{self.directory}/trace.jsonl"
 
     @property

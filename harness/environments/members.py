@@ -46,24 +46,29 @@ class Members:
         self.failure: EnvironmentFailure | None = None
 
     def change(self, *steps: Collection[Node]) -> None:
+        """Start changing the membership to each set of nodes in turn, in the background. Replaces earlier steps."""
         self._steps = steps
         if not self._is_changing:
             self._is_changing = True
             self._environment.spawn(self._run_steps())
 
     async def end(self, node: Node) -> None:
+        """Kill the node's member, delete its data, and mark the node vacant, without reconfiguring the cluster."""
         # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
         self._vacant.add(node)
         await self._environment.wipe(node)
 
     def is_vacant(self, node: Node) -> bool:
+        """Return whether the node's member has been destroyed and has no replacement yet."""
         return node in self._vacant
 
     async def transfer(self, node: Node) -> bool:
+        """Ask the leader to transfer leadership to the node's member, and return whether it agreed."""
         name, _ = self._environment.member(node)
         return await self._system.transfer(self._environment.admin_connections, name, _TRANSFER_TIMEOUT_S)
 
     async def _run_steps(self) -> None:
+        """Apply the pending membership steps in order, retrying each until it succeeds or is replaced."""
         while steps := self._steps:
             if not await self._try_change(steps[0]):
                 await self._environment.sleep(_RETRY_DELAY_S)

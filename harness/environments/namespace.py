@@ -111,10 +111,12 @@ def _forward_signals(write_end: int) -> Iterator[None]:
 
 
 def _shell_exit_code(returncode: int) -> int:
+    """Convert a subprocess return code to a shell's exit code: 128+n if signal n killed the process."""
     return 128 - returncode if returncode < 0 else returncode
 
 
 def _network_namespace() -> str:
+    """Return the identifier of this process's network namespace, such as `net:[4026531840]`."""
     return os.readlink("/proc/self/ns/net")
 
 

@@ -147,4 +147,5 @@ def _encode_address(index: int, address: str) -> bytes:
 
 
 def _encode_string(kind: int, text: str) -> bytes:
+    """Encode a netlink attribute of type `kind` whose value is a NUL-terminated string."""
     return encode_attribute(kind, text.encode() + b"\0")

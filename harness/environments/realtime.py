@@ -138,6 +138,7 @@ class AsyncioRuntime(Runtime):
         spawned.add_done_callback(self._on_task_done)
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        """Forget a finished task, and end the run if the task raised an exception."""
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:

@@ -31,6 +31,7 @@ class TcpConnection:
         self._writer = writer
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
+        """Send a length-prefixed frame and return the reply. On failure, disconnect and raise `CallFailed`."""
         try:
             async with asyncio.timeout(timeout_s):
                 self._writer.write(_LENGTH.pack(len(frame)) + frame)

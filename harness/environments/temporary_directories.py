@@ -36,6 +36,7 @@ def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None
 
 
 def _remove_if_abandoned(path: Path) -> bool:
+    """Remove the directory if it is this user's, is not locked and is not empty. Return whether it was removed."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except OSError:  # gone already, not a directory, or not readable for us
@@ -55,4 +56,5 @@ def _remove_if_abandoned(path: Path) -> bool:
 
 
 def _parent_directory() -> str:
+    """Return the directory that holds scratch directories: `TMPDIR`, or else /var/tmp."""
     return os.environ.get("TMPDIR", "/var/tmp")

@@ -76,6 +76,7 @@ def schedule_from_history(
 
 
 def _attempt_to_window(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
+    """Return a window of 1 ns that repeats a fault which was attempted and then skipped."""
     assert skipped.asked is not UNSET
     assert skipped.resolved is not UNSET
     assert skipped.applied_ns is not UNSET
@@ -84,6 +85,7 @@ def _attempt_to_window(fault: str, skipped: Skipped, origin_ns: int) -> FaultWin
 
 
 def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> FaultWindow:
+    """Return the window in which a recorded fault was active, with times relative to `origin_ns`."""
     begun, stop = fault.begun, fault.ended
     begin_ns = (fault.start.invoked_ns if begun.applied_ns is None else begun.applied_ns) - origin_ns
     # A restart may end immediately, but a window must end after it begins.
@@ -113,6 +115,7 @@ def find_schedule_problems(schedule: Sequence[FaultWindow]) -> list[str]:
 
 
 def _end_ns(window: FaultWindow) -> float:
+    """Return the end of the window, or infinity if it has none."""
     return math.inf if window.end_ns is None else window.end_ns
 
 

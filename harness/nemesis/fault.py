@@ -194,6 +194,7 @@ class Observations(msgspec.Struct, frozen=True):
         }
 
     def _is_older(self, node: Node, listener: Listener) -> bool:
+        """Return whether the listening process may have been started before the fault."""
         if not listener.pid:  # an unidentified process may be old, so it must not count as evidence
             return True
         if listener.age_ms is None:
@@ -208,6 +209,7 @@ class Observations(msgspec.Struct, frozen=True):
 
 
 def _listeners(observation: ClusterObservation, node: Node) -> Sequence[Listener]:
+    """Return the processes that listen on the node's port; none if the node was not observed."""
     return observation.nodes[node].get(PortUse).listeners if node in observation.nodes else ()
 
 

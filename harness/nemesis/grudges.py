@@ -51,6 +51,7 @@ def majorities_ring(nodes: Sequence[Node], random: Random) -> Grudge:
 
 
 def _perfect_ring(cycle: Sequence[Node]) -> Grudge:
+    """Return the grudge in which each node hears only a majority made of itself and its neighbours in `cycle`."""
     count = len(cycle)
     majority = count // 2 + 1
     grudge = {}
@@ -61,6 +62,7 @@ def _perfect_ring(cycle: Sequence[Node]) -> Grudge:
 
 
 def _stochastic_ring(nodes: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge built by randomly linking the least connected nodes until each hears a majority."""
     majority = len(nodes) // 2 + 1
     heard: dict[Node, set[Node]] = {node: {node} for node in nodes}
     while (least_connected := min(heard, key=lambda node: len(heard[node]))) and len(heard[least_connected]) < majority:
@@ -88,6 +90,7 @@ def _split_in_halves(nodes: Sequence[Node], leaders: Sequence[Node], random: Ran
 
 
 def _split_off_third(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge that cuts off a random minority: fewer than a third of the nodes, but at least one."""
     shuffled = random.sample(nodes, len(nodes))
     third = max(1, (len(nodes) - 1) // 3)
     return complete_grudge((shuffled[:third], shuffled[third:]))
@@ -99,15 +102,18 @@ def _bridge_via_follower(nodes: Sequence[Node], leaders: Sequence[Node], random:
 
 
 def _build_ring(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return `majorities_ring` of the nodes. `leaders` is ignored."""
     return majorities_ring(nodes, random)
 
 
 def _isolate_leaders(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge that isolates each leader, or a random node if there is no leader."""
     alone = list(leaders) or [random.choice(nodes)]
     return complete_grudge([*([node] for node in alone), [node for node in nodes if node not in alone]])
 
 
 def _mute_random_node(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
+    """Return a grudge in which a random node can receive packets, but no peer hears it."""
     return one_way(split_one(nodes, random.choice(nodes)))
 
 

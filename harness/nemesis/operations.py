@@ -110,6 +110,8 @@ class Nemesis:
         del self._pending_undos[name]
 
     async def _end(self, name: str, only_if_proved: bool = False) -> Completion:
+        """Make one attempt to end the named fault, as a stop operation, and return its completion."""
+
         def end(announce: Announce) -> Awaitable[FaultOutcome]:
             return self._controller.end(name, announce, only_if_proved=only_if_proved)
 

@@ -57,22 +57,25 @@ def _to_decimal(value: float) -> Decimal:
 
 
 def time_ms(example: str, minimum: float = 0.0, maximum: float = 1e12) -> Parameter:
-    """Return a time, in milliseconds. Without a unit it is read as seconds."""
+    """Return a fault parameter for a time, in milliseconds. A value without a unit is read as seconds."""
     return Parameter(_MS, example, minimum, maximum)
 
 
 def share(example: str, maximum: float = 1.0) -> Parameter:
-    """Return a share, as a fraction from 0 to 1."""
+    """Return a fault parameter for a share, as a fraction from 0 to `maximum`."""
     return Parameter(_SHARE, example, 0.0, maximum)
 
 
 def rate_kbit(example: str) -> Parameter:
+    """Return a fault parameter for a bandwidth, in kbit/s, of at least 1."""
     return Parameter(_KBIT, example, 1.0)
 
 
 def size_megabytes(example: str, maximum: float = 1e12) -> Parameter:
+    """Return a fault parameter for a size, in megabytes, of at least 1."""
     return Parameter(_MEGABYTES, example, 1.0, maximum)
 
 
 def factor(example: str, minimum: float, maximum: float) -> Parameter:
+    """Return a fault parameter for a multiplier between `minimum` and `maximum`."""
     return Parameter(_FACTOR, example, minimum, maximum)

@@ -90,6 +90,7 @@ def random_request(fault: RecurringFault, random: Random) -> dict[str, str | flo
 
 
 def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int], random: Random) -> str:
+    """Return a weighted random option for `choice`, among those that the environment and the system support."""
     possible = {
         option: weight
         for option, weight in options.items()
@@ -142,6 +143,7 @@ class Cycle(Struct, frozen=True):
         return context.invocation(NEMESIS, *self._next_template(context)), replace(self, next_ns=None)
 
     def _next_template(self, context: Context) -> Template:
+        """Return the next operation: a start with a random request if the fault is off, else a stop."""
         name = self.fault.fault.name
         if not self.is_on:
             follower_options = (
@@ -176,6 +178,7 @@ class Cycle(Struct, frozen=True):
 
 
 def _build_cycle(fault: RecurringFault) -> Cycle:
+    """Return the cycle of a fault, with mean on and off times derived from its interval, pace and rarity."""
     on_intervals, off_intervals = fault.fault.pace
     period = (on_intervals + off_intervals) * fault.rarity
     return Cycle(fault, fault.interval_s * on_intervals, fault.interval_s * (period - on_intervals))
@@ -219,6 +222,7 @@ class Interleaved(Struct, frozen=True):
         return answer, replace(self, cycles=tuple(updated if cycle is first else cycle for cycle in self.cycles))
 
     def _start_cycles(self, now_ns: int) -> Interleaved:
+        """Return the generator with each cycle's first start and deadlines fixed relative to `now_ns`."""
         deadlines = ENDLESS if self.limit_s is None else Deadlines.for_run(now_ns, self.limit_s)
         starts = (now_ns + int(seconds * 1e9) for seconds in self.first_s)
         cycles = (

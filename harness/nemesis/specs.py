@@ -96,6 +96,7 @@ def parse_nemesis(text: str, interval_s: float) -> tuple[NemesisSpec, ...]:
 
 
 def _parse_item(item: str, interval_s: float) -> list[NemesisSpec]:
+    """Parse one item of `--nemesis`: no spec for `none`, every fault for `all`, else one. Raises `UsageError`."""
     if item in ("", NONE):
         return []
     name, *words = item.split(":")
@@ -117,6 +118,7 @@ def _parse_item(item: str, interval_s: float) -> list[NemesisSpec]:
 
 
 def _parse_all(words: Sequence[str], interval_s: float) -> list[NemesisSpec]:
+    """Return a spec for every fault, given the options of `all`, which may only set the interval."""
     try:
         (interval_s,) = [_parse_interval(word.removeprefix(f"{_INTERVAL}=")) for word in words] or [interval_s]
     except ValueError as error:

@@ -77,16 +77,19 @@ class TraceWatcher:
             self._follow_ups[node, follow_up.event_kind] = follow_up.fault_kind
 
     def close(self) -> None:
+        """Mark the watcher as closed, and unsubscribe from trace events."""
         self._is_closed = True
         if self._followed:
             self._environment.follow((), self._on_trace_event)
 
     def _on_trace_event(self, node: Node, kind: str, time_ns: int) -> None:
+        """Queue the event, arm its follow-up fault, and wake `wait_for_trigger`."""
         self._queue.append((node, kind, time_ns))
         self.arm_follow_up(node, kind)
         self._wake()
 
     def _wake(self) -> None:
+        """Wake `wait_for_trigger`, if it is waiting."""
         if self._wakeup is not None and not self._wakeup.done():
             self._wakeup.set_result(None)
 

@@ -121,6 +121,7 @@ class TriggerScheduler:
             due_ns = self._after_ns(_RETRY_S)
 
     async def _sleep(self, seconds: float) -> bool:
+        """Sleep for `seconds` or until the time limit. Return whether the sleep ended before the time limit."""
         return await self._sleep_until(self._after_ns(seconds))
 
     async def _sleep_until(self, time_ns: int) -> bool:
@@ -131,6 +132,7 @@ class TriggerScheduler:
         return time_ns < self._deadlines.end_ns
 
     def _after_ns(self, seconds: float) -> int:
+        """Return the run's time `seconds` from now, in nanoseconds."""
         return self._environment.now_ns() + int(seconds * 1e9)
 
 

@@ -59,6 +59,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
 
 
 def _describe_campaign(history: CampaignHistory, plan: str) -> str:
+    """Return a note with the tested systems, the plan, the start time, the run count and the versions."""
     rows = history.audit.rows
     versions = ", ".join(dict.fromkeys(row.version for row in rows if row.version)) or "unknown"
     began = datetime.fromtimestamp(history.audit.definition.began).strftime("%Y-%m-%d %H:%M")
@@ -69,6 +70,7 @@ def _describe_campaign(history: CampaignHistory, plan: str) -> str:
 
 
 def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
+    """Return a (purpose, command) pair to resume the campaign or, if it has finished, to run its gate."""
     if not history.audit.planned.finished:
         return [("continue", history.audit.definition.resume_command(history.campaign.path))]
     return [("decide", f"splitbrain gate {shell(str(history.campaign.path))}")]
@@ -122,6 +124,7 @@ def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Li
 
 
 def _render_shrunk_run(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+    """Render the shrunk run of the failure's example, with a link. Empty if it was not shrunk."""
     example = failure.example
     lines = "\n".join(map(escape_html, render_shrunk_run(history.campaign.store / example.run, failure.signature)))
     address = escape_html(url_for(f"{example.run}/{SHRUNK}"))

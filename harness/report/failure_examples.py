@@ -29,6 +29,7 @@ def explain_failures(store: Path, failures: Iterable[FailureGroup]) -> dict[int,
 
 
 def _explain_run(run: Path, signature: Signature | None) -> list[str]:
+    """Return the details and the timeline of a failure, from its shrunk run if there is one."""
     if shrunk := render_shrunk_run(run, signature):
         return [*_read_check_details(run / SHRUNK, signature), *shrunk]
     return [*_read_check_details(run, signature), *timeline_lines(run, signature)]

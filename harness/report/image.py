@@ -98,6 +98,7 @@ def _draw_counterexample(axes: Axes, data: PageData) -> None:
 
 
 def _format_operation(data: PageData, index: int) -> str:
+    """Return the label of the operation at `index`: its function, key, argument and result."""
     columns = data.operations
     numbers = (columns.f[index], columns.key[index], columns.argument[index], columns.answer[index])
     return " ".join(columns.texts[number] for number in numbers if number >= 0)

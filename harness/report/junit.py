@@ -45,6 +45,7 @@ def _add_suite(root: ElementTree.Element, name: str, tests: int, seconds: float)
 
 
 def _set_counts(suite: ElementTree.Element) -> None:
+    """Set the suite's `failures`, `errors` and `skipped` attributes from its test cases."""
     for tag, attribute in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
         suite.set(attribute, str(len(suite.findall(f"testcase/{tag}"))))
 
@@ -68,12 +69,14 @@ def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | Non
 
 
 def _add_finding(suite: ElementTree.Element, finding: Finding) -> None:
+    """Add a test case for a finding of the gate, which fails unless the finding is valid."""
     case = ElementTree.SubElement(suite, "testcase", classname="gate", name=_text(finding.check), time="0.000")
     if finding.verdict is not Verdict.VALID:
         _add_outcome(case, "failure", finding.reason, finding.verdict.value)
 
 
 def _add_outcome(case: ElementTree.Element, tag: str, message: str, kind: str) -> ElementTree.Element:
+    """Add and return a child element `tag`, such as `failure`, with a message and, if given, the type `kind`."""
     element = ElementTree.SubElement(case, tag, message=_text(message))
     if kind:
         element.set("type", _text(kind))

@@ -86,6 +86,7 @@ def render_marks(rows: Iterable[Row], url_for: Callable[[str], str]) -> str:
 
 
 def _render_mark(row: Row, url_for: Callable[[str], str]) -> str:
+    """Render a run as an empty link that is styled by its verdict."""
     name = escape_html(f"{row.verdict}: seed {row.seed}, {row.cell}")
     url = escape_html(url_for(row.run))
     return f'<a class="run {row.verdict.value}" href="{url}" title="{name}" aria-label="{name}"></a>'

@@ -22,6 +22,7 @@ class Failure(msgspec.Struct, frozen=True):
 
     @property
     def identity(self) -> Identity:
+        """The rule and shape of the violation, from which its signature is built."""
         return Identity(self.violation.rule, self.violation.shape)
 
 

@@ -90,12 +90,14 @@ class Driver:
         self._advance()
 
     def _wake_at(self, time_ns: int) -> None:
+        """Set the alarm for `time_ns`, unless it is already set for that time or earlier."""
         # Only the earliest alarm counts. A spurious one is harmless: it just polls the interpreter again.
         if self._alarm_ns is None or time_ns < self._alarm_ns:
             self._alarm_ns = time_ns
             self._runtime.call_at(time_ns, lambda: self._on_alarm(time_ns))
 
     def _on_alarm(self, time_ns: int) -> None:
+        """Start the operations that are due, unless this alarm has been superseded."""
         if self._alarm_ns == time_ns:
             self._alarm_ns = None
             self._advance()

@@ -54,6 +54,7 @@ def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violati
 
 
 def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:
+    """Check the history with the workload's checker. Raises `TypeError` if that returns no `Result`."""
     result = test.new_workload().check(history, Budget(seconds=limit_s))
     if not isinstance(result, Result):
         raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")

@@ -72,6 +72,7 @@ class HistoryFile:
             self._file.close()
 
     def _flush(self) -> None:
+        """Write the buffered events and add them to the digest. On error, truncate and raise `EnvironmentFailure`."""
         if not self._unwritten:
             return  # the file may be closed already
         lines = self._encode_lines(self._unwritten)

@@ -51,7 +51,7 @@ class Findings(msgspec.Struct):
     - `failure`: the error that aborted the run.
     - `unrecovered`: why the healed cluster was not healthy.
     - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
-    - `unserved_meanwhile`: the keys that it did not serve under lasting faults.
+    - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `interference`: what another process did to the nodes.
     - `blocking`: the client methods that blocked their event loop.
@@ -63,7 +63,7 @@ class Findings(msgspec.Struct):
     failure: str | None = None
     unrecovered: str | None = None
     unserved: Sequence[Key] | None = None
-    unserved_meanwhile: Sequence[Key] = ()
+    unserved_under_lasting_faults: Sequence[Key] = ()
     skipped: Mapping[str, str] = {}
     interference: str | None = None
     blocking: Blocking = Blocking()
@@ -208,12 +208,12 @@ def _check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> 
     if findings.unserved and not findings.unrecovered and (failed := find_never_answered(events)):
         return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; last error: {failed.error}")
     limit_s = test.recovery_limit_s
-    if findings.unserved_meanwhile and 2 * test.concurrency < len(test.nodes):
+    if findings.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
         cause = "all clients may belong to nodes that the lasting fault has cut off"
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
-    if findings.unserved_meanwhile:
+    if findings.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _failed_liveness_check(lasting_fault_violation(findings.unserved_meanwhile, limit_s, lasting))
+        return _failed_liveness_check(lasting_fault_violation(findings.unserved_under_lasting_faults, limit_s, lasting))
     if findings.unserved is None:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     last_event = "fault was healed" if test.nemesis else "operation"

@@ -109,6 +109,7 @@ def _client_lines(file: BinaryIO) -> Iterator[bytes]:
 
 
 def _compare_files(recorded: Path, replayed: Path, name: str) -> Difference | None:
+    """Return the first line in which the files differ, or None. A missing replayed file differs at line 0."""
     if not _is_regular_file(replayed):
         return Difference(name, 0, None, None)
     with recorded.open("rb") as old, replayed.open("rb") as new:
@@ -132,6 +133,7 @@ def _read_lines(file: BinaryIO) -> Iterator[bytes]:
 
 
 def _format_line(line: bytes | None) -> str | None:
+    """Decode and shorten a line for display. None, the end of a file, stays None."""
     return None if line is None else short(line.decode(errors="replace").rstrip("\n"), 2000)
 
 

@@ -67,6 +67,7 @@ def violation_s(results: SavedResults, check: str) -> float | None:
 
 
 def _seconds(time_ns: float) -> float:
+    """Convert nanoseconds to seconds, clamping untrusted values so that they cannot overflow."""
     return max(-MAX_INTEGER, min(time_ns, MAX_INTEGER)) / 1e9  # a file may have integers that no float holds
 
 
@@ -95,6 +96,7 @@ class _Violation(msgspec.Struct, frozen=True):
 
 
 def _find_violation(results: SavedResults, check: str | None) -> _Violation | None:
+    """Return the violation of the first failed check, or of the check named `check`. None if it did not fail."""
     for name, saved_check in results.checks.items():
         if saved_check.verdict is Verdict.INVALID and check in (None, name):
             return convert_or_none(saved_check.violation, _Violation) or _Violation()
@@ -188,9 +190,11 @@ class _TraceEvent(msgspec.Struct, frozen=True):
     clock: str | None = None
 
     def time_s(self, origin: Origin | None) -> float:
+        """Return the event's time in seconds since the run began."""
         return _seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
 
     def text(self) -> str | None:
+        """Describe the event as a phrase that follows the node's name, or return None if timelines omit it."""
         match self.kind:
             case "become_leader":
                 return f"leads term {self.term}"
@@ -222,6 +226,7 @@ def _read_notable_events(trace: Path) -> Iterator[_TraceEvent]:
 
 
 def _node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
+    """Yield an entry for each notable trace event, except first boots and events timed by another machine's clock."""
     for trace in node_files(run, "trace.jsonl"):
         for index, record in enumerate(_read_notable_events(trace)):
             if origin and record.clock not in (None, origin.clock):

@@ -103,6 +103,7 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
 
 
 def _exit_rule(ending: ProcessExit) -> str:
+    """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
     return f"a node {how}{_exception_suffix(ending)}"
 
@@ -168,6 +169,7 @@ def crash_violation(crash: Exit) -> DescribedViolation:
 
 
 def _key_count_phrase(keys: Sequence[Key]) -> str:
+    """Return `1 key was` or `N keys were`."""
     return "1 key was" if len(keys) == 1 else f"{len(keys)} keys were"
 
 

@@ -47,6 +47,7 @@ class Worker:
         return completion
 
     def close(self) -> None:
+        """Close the worker's client, if one is open."""
         if self._client is not None:
             self._client.close()
             self._client = None

@@ -37,6 +37,7 @@ class Target(msgspec.Struct, frozen=True):
     may_be_legacy: bool = False
 
     def find_in(self, results: Results) -> Signature | None:
+        """Return the signature of a violation in `results` that matches this target, or None."""
         return find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
 
 
@@ -112,4 +113,5 @@ def _find_caveat(test: Test, results: Results) -> str | None:
 
 
 def _simulate(test: Test, scratch: Path, issued: list[ScheduledOperation] | None = None) -> Results:
+    """Run the test with `scratch` as its directory, and return its results. Its operations are appended to `issued`."""
     return run_test(test, RunDirectory(scratch, scratch), issued=issued)

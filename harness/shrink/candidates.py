@@ -78,6 +78,7 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
 
 
 def _deposes_leader(window: FaultWindow) -> bool:
+    """Return whether the fault is aimed at a leader, and partitions it or controls its process."""
     stops = window.fault == "partition" or FAULTS[window.fault].holds_nodes
     return stops and not LEADER_OPTIONS.isdisjoint(window.asked.values())
 

@@ -24,6 +24,7 @@ _MAX_GAPS = 4
 
 
 def limit_ns(test: Test) -> int:
+    """Return the test's time limit in nanoseconds."""
     return round(test.time_limit_s * 1e9)
 
 
@@ -101,6 +102,7 @@ def fewer_faults(test: Test) -> Iterator[Test]:
 
 
 def without_each_fault(test: Test) -> Iterator[Test]:
+    """Yield the test once for each scheduled fault, with that fault removed."""
     windows = test.schedule or ()
     for index in range(len(windows)):
         yield with_schedule(replace(test, nemesis=()), windows[:index] + windows[index + 1 :])
@@ -136,6 +138,7 @@ def _rename_nodes(value: Any, names: Mapping[str, str | None]) -> Any:  # noqa: 
 
 
 def fewer_settings(test: Test) -> Iterator[Test]:
+    """Yield the test without any tuning, and then with chunks of its tuning settings removed."""
     settings = test.tuning.split(",") if test.tuning else []
     for rest in ((), *_without_chunks(settings)):
         yield replace(test, tuning=",".join(rest) or None)
@@ -145,6 +148,7 @@ def fewer_settings(test: Test) -> Iterator[Test]:
 
 
 def fewer_keys(test: Test) -> Iterator[Test]:
+    """Yield the test with all operations on some of its keys removed."""
     return (replace(test, operations=rest) for rest in _without_groups(test.operations or (), "key"))
 
 
@@ -169,6 +173,7 @@ def fewer_kinds(test: Test) -> Iterator[Test]:
 
 
 def simpler_operations(test: Test) -> Iterator[Test]:
+    """Yield the test with one operation simplified at a time. Yields nothing if there are many operations."""
     ops = test.operations or ()
     for index, op in enumerate(ops if len(ops) <= _MAX_CHUNKS else ()):
         for simpler in _simplify_operation(op):
@@ -185,12 +190,14 @@ def _simplify_operation(operation: ScheduledOperation) -> Iterator[ScheduledOper
 
 
 def fewer_clients(test: Test) -> Iterator[Test]:
+    """Yield the test with its operations reassigned to one client, one per node, two per node, and all clients."""
     nodes = len(test.nodes)
     for count in (1, nodes, 2 * nodes, test.concurrency):
         yield _with_clients(test, lambda client: client % count)  # noqa: B023 - called at once
 
 
 def _with_clients(test: Test, client: Callable[[int], int]) -> Test:
+    """Return the test with each operation's client mapped through `client`, and the concurrency adjusted to match."""
     operations = tuple(replace(op, client=client(op.client)) for op in test.operations or ())
     return replace(test, operations=operations, concurrency=1 + max((op.client for op in operations), default=0))
 
@@ -218,11 +225,13 @@ def shorter_gaps(test: Test) -> Iterator[Test]:
 
 
 def rounder_times(test: Test) -> Iterator[Test]:
+    """Yield the test with all times rounded to 100 ms, 10 ms and 1 ms."""
     for digits in (-8, -7, -6):
         yield _map_times(test, lambda time_ns: round(time_ns, digits))  # noqa: B023 - called at once
 
 
 def _map_times(test: Test, new_time: Callable[[int], int]) -> Test:
+    """Return the test with `new_time` applied to the times of its operations and faults, and to its time limit."""
     operations = tuple(replace(op, time_ns=new_time(op.time_ns)) for op in test.operations or ())
     windows = [
         replace(window, begin_ns=new_time(window.begin_ns), end_ns=window.end_ns and new_time(window.end_ns))

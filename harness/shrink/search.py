@@ -109,6 +109,7 @@ class Search:
         )
 
     def _notes(self) -> Iterator[str]:
+        """Yield the caveats for the summary, such as crashed candidates or a search that ended early."""
         if problems := self._pool.problems:
             yield f"{len(problems)} candidates crashed; the first: {short(problems[0])}"
         if (best := self.best) is None:
@@ -127,6 +128,7 @@ class Search:
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
     def _is_small(self) -> bool:
+        """Return whether the best failure is within the target size and has no caveat."""
         return self.best is not None and not self.best.caveat and not _oversized_parts(self.best.size)
 
     # -- finding a failure
@@ -234,6 +236,7 @@ class Search:
         return self._budget_s * (1 - _RESERVED_SHARE) - (self.best.cpu_s if self.best else 0)
 
     def _start_stage(self, seconds: float) -> None:
+        """Set the deadline to `seconds` of CPU time from now, but no later than the end of the search."""
         self._deadline_s = min(self._pool.cpu_s + seconds, self._search_s)
 
     def _find_failure(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
@@ -256,10 +259,12 @@ class Search:
         return len(self._tried) > known
 
     def _update_best(self, failure: Failure | None) -> None:
+        """Make the failure the best one if it is smaller, and report progress."""
         if failure is not None and (self.best is None or failure.rank < self.best.rank):
             self.best = failure
         self._report(self)
 
 
 def _is_cheap(failure: Failure) -> bool:
+    """Return whether the test has so few faults and operations that it is cheap to run with several seeds."""
     return failure.size.faults <= 6 and (failure.size.operations or 0) <= 400

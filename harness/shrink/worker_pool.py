@@ -61,6 +61,7 @@ class WorkerPool:
         return [self._receive_result(worker, each_s) for worker in busy]
 
     def _receive_result(self, worker: _Worker, budget_s: float) -> Any:  # noqa: ANN401 - what the call returned
+        """Return the worker's result and add its CPU time. If it dies or times out, stop it and return None."""
         with suppress(EOFError, OSError):
             if worker.connection.poll(min(budget_s * _WALL_CLOCK_FACTOR + 10, 86400)):
                 result, problem, cpu_s = worker.connection.recv()
@@ -83,6 +84,7 @@ class _Worker:
             self._process.start()
 
     def stop(self) -> int | None:
+        """Kill the worker's process, and return its exit code."""
         self._process.kill()
         self._process.join()
         self.connection.close()

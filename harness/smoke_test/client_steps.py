@@ -39,7 +39,7 @@ _MAX_ERROR_SHARE = 0.1
 
 
 async def check_read(fixture: Fixture) -> str:
-    """Read a key that was never written."""
+    """Check that reading a key that was never written returns None. Return the step's message."""
     answer = await fixture.call(fixture.test.nodes[0], "read", fixture.new_key())
     if without_version(answer) is not None:
         raise StepFailed(f"`read` returned {short_repr(answer)} for a key that was never written; return None")
@@ -47,7 +47,7 @@ async def check_read(fixture: Fixture) -> str:
 
 
 async def check_write(fixture: Fixture) -> str:
-    """Write a key, and see how long that takes."""
+    """Check that a write succeeds within the operation timeout. Return a message with its duration."""
     key, began_ns = fixture.new_key(), fixture.environment.now_ns()
     answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
     took_s, limit_s = (fixture.environment.now_ns() - began_ns) / 1e9, fixture.test.operation_timeout_s
@@ -197,6 +197,7 @@ class _CloseObserver:
         return getattr(self._client, name)
 
     def close(self) -> Awaitable[None] | None:
+        """Close the wrapped client, and pass the resulting exception, or None, to the `end` callback."""
         try:
             if not hasattr(self._client, "close"):
                 raise NotApplicable("clients have no `close`, so connections stay open until garbage collection")
@@ -206,6 +207,7 @@ class _CloseObserver:
             return None
 
     async def _report(self, closing: object) -> None:
+        """Await the result of `close` if it is awaitable, and pass its exception, or None, to the `end` callback."""
         try:
             if isawaitable(closing):
                 await closing
@@ -216,6 +218,7 @@ class _CloseObserver:
 
 
 async def _observe_close(client: object, end: Callable[[BaseException | None], None]) -> _CloseObserver:
+    """Wrap the client, awaiting it first if necessary, so that `end` receives the outcome of closing it."""
     return _CloseObserver(await client if iscoroutine(client) else client, end)
 
 

@@ -77,12 +77,14 @@ class Fixture:
         return await (await self.client(node)).call(method, *arguments)
 
     async def client(self, node: Node) -> Client:
+        """Return the node's client, opening it on first use."""
         if node not in self._clients:
             self._clients[node] = self.system.open_client(self.environment, node, CALL_TIMEOUT_S)
             await self._clients[node].open()
         return self._clients[node]
 
     def close(self) -> None:
+        """Close all open clients."""
         for client in self._clients.values():
             client.close()
         self._clients.clear()

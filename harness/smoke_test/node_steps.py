@@ -183,6 +183,7 @@ async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[
 
 
 async def _listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
+    """Return the processes that listen on the node's port."""
     return (await fixture.environment.observe(node)).get(PortUse).listeners
 
 
@@ -240,5 +241,6 @@ async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
 
 
 def _require_capability(fixture: Fixture, capability: Capability) -> None:
+    """Raise `StepSkipped` unless both the environment and the system support the capability."""
     if capability not in fixture.environment.capabilities - fixture.system.lacks:
         raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")

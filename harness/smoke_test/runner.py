@@ -110,10 +110,12 @@ class SmokeTest(Session):
             await self.system.finish()
 
     def record(self, finding: Finding) -> None:
+        """Store a step's result, and pass it to the `on_result` callback."""
         self.results[finding.step] = finding
         self._on_result(finding)
 
     async def _run_step(self, step: Step, fixture: Fixture) -> Finding:
+        """Run the step and return its outcome as a finding. Skips the step if one of its prerequisites did not pass."""
         failed_needs = [
             need for need in step.needs if need in self.results and self.results[need].outcome is not Outcome.RIGHT
         ]

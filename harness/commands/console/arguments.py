@@ -71,6 +71,7 @@ def _arguments_help(parameters: Iterable[inspect.Parameter]) -> list[str]:
 
 
 def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
+    """Convert a parameter annotated with `Argument` or `Flag` to a click argument or option."""
     annotation, declared = get_args(parameter.annotation)
     value_type, is_list = _parse_annotation(annotation)
     required = parameter.default is parameter.empty

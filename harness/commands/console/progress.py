@@ -58,6 +58,7 @@ class CampaignProgress:
         self.say(f"{self._title}: {planned} runs{done}")
 
     def run_ended(self, row: Row) -> None:
+        """Count the run and update the progress display. Print a line unless the run was valid or interrupted."""
         if row.verdict in FINISHED_OUTCOMES:
             self._counts[row.verdict] += 1
         if row.verdict not in (Outcome.VALID, Outcome.INTERRUPTED):
@@ -72,6 +73,7 @@ class CampaignProgress:
             self.say(f"{sum(self._counts.values())} of {self._planned}: {self.state()}")
 
     def say(self, notice: str) -> None:
+        """Print a notice, dimmed."""
         self._print(notice, "dim")
 
     def _print(self, text: str, style: str) -> None:

@@ -38,6 +38,7 @@ class _TolerantWriter(io.RawIOBase):
         return os.isatty(self._descriptor)
 
     def write(self, data: ReadableBuffer, /) -> int:
+        """Write the data and return its length. An error is stored in `failure`, and later output is discarded."""
         view = memoryview(data).cast("B")
         written = 0
         while written < len(view) and self.failure is None:

@@ -58,6 +58,7 @@ def console(stderr: bool = False) -> Console:
 
 
 def _has_styles(stream: TextIO) -> bool:
+    """Return whether to use colours: the stream is a terminal, or `FORCE_COLOR` is set."""
     return stream.isatty() or "FORCE_COLOR" in os.environ
 
 
@@ -213,9 +214,11 @@ class Terminal:
 
 
 def _escape_cell(cell: Cell) -> list[str]:
+    """Return the lines of a table cell, escaped for a terminal."""
     return [escape.terminal(line) for line in ((cell,) if isinstance(cell, str) else cell)]
 
 
 def _json_escape(match: re.Match[str]) -> str:
+    """Return the matched text as JSON escapes, one per UTF-16 code unit."""
     units = match[0].encode("utf-16-be")
     return "".join(f"\\u{int.from_bytes(units[i : i + 2]):04x}" for i in range(0, len(units), 2))

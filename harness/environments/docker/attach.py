@@ -104,6 +104,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         raise UsageError(f"--hosts: the container {self._hosts[node]} does not answer at {tried}")
 
     async def _create_agent(self, node: Node, image: str) -> None:
+        """Create the sidecar container for the node's agent, in the network of the node's container."""
         create = partial(
             sidecar.create_agent,
             name=self._agent_container(node),

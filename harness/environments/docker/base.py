@@ -32,6 +32,7 @@ class EngineEnvironment(AgentEnvironment):
         return self._endpoints[node]
 
     def _agent_container(self, node: Node) -> str:
+        """Return the name of the container in which the node's agent runs."""
         return agent_container(self._token, node)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:

@@ -130,6 +130,7 @@ async def _build_debian_archive(directory: Path) -> Path:
 
 
 def _import_archive(client: DockerClient, archive: Path) -> None:
+    """Import a tar archive of a root file system as the image `BOOTSTRAPPED_IMAGE`."""
     repository, _, tag = BOOTSTRAPPED_IMAGE.partition(":")
     client.api.import_image_from_file(
         str(archive), repository=repository, tag=tag, changes=[f"LABEL {LABEL}.image=base"]

@@ -89,6 +89,8 @@ async def _query_python_abi(engine: DockerEngine, image: str) -> str:
 
 
 async def _build(engine: DockerEngine, context: Context, arguments: dict[str, str], tag: str, target: str = "") -> None:
+    """Build the image `tag` from the context, with these build arguments, up to the stage `target` if given."""
+
     def build(client: DockerClient) -> None:
         client.images.build(
             fileobj=io.BytesIO(archive_context(context)),

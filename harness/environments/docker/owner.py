@@ -31,7 +31,7 @@ class Owner:
 
     @classmethod
     def current(cls) -> Owner:
-        """Return this process."""
+        """Return the owner that identifies this process."""
         pid = str(os.getpid())
         return cls(os.uname().nodename, boot_id(), _namespace(), pid, _start_time(pid) or "")
 

@@ -39,6 +39,7 @@ class _AdminConnection:
         self._server = server
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
+        """Pass a request directly to the server, without network delay, and return the reply. Raises `CallFailed`."""
         server, outcome = self._server, SimFuture()
         if not server.is_running or server.paused or self._network.is_cut_from_clients(server.name):
             raise CallFailed(f"{server.name}: no answer")

@@ -89,6 +89,7 @@ class SimDisk:
         self.evidence.lost_bytes += self._memory_files.power_loss(self._random)
 
     def _finish_sync(self, sync: tuple[int, Callable[[Any], None], Any]) -> None:
+        """Call the sync's action, unless the sync was replaced or a longer delay has postponed it."""
         due_ns, action, argument = sync
         if sync is self._pending_sync and self._loop.now_ns >= due_ns + self._delay_ns:
             self._pending_sync = None

@@ -108,6 +108,7 @@ class SimEnvironment(SimRuntime, Environment):
         return SimServer(config, self._loop, self.network, self._seed, add, self._sound_disks)
 
     def _node_config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
+        """Return a member's Raft configuration: the defaults and a seeded segment size, overridden by the tuning."""
         random_settings = {"segment_bytes": Random(f"{self._seed}/segments/{member}").choice(SEGMENT_SIZES)}
         return NodeConfig(
             member,
@@ -184,6 +185,7 @@ class SimEnvironment(SimRuntime, Environment):
             peer.connect_peers(self.servers.values())
 
     def member(self, node: Node) -> tuple[str, str]:
+        """Return the name of the node's current member, such as `n3/2`, and an empty address, as none is simulated."""
         return self.servers[node].member, ""
 
     # -- evidence
@@ -261,6 +263,7 @@ class SimConnection:
         self._closed = False
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
+        """Send a request over the simulated network, and return the reply. A failure closes the connection."""
         if self._closed:
             raise CallFailed(f"{self._server.name}: connection closed")
         # The first of these wins: the reply (bytes), the loss of the connection (None), or the timeout (a string).
@@ -275,6 +278,7 @@ class SimConnection:
         return answer
 
     def _arrive(self, request: tuple[bytes, ReplyCallback]) -> None:
+        """Pass an arriving request to the server, or report a lost connection if it has restarted since connecting."""
         frame, answer = request
         if self._server.boot == self._boot:
             self._server.request(self._name, frame, answer)

@@ -89,6 +89,7 @@ class Timeout:
         self._loop.at(self._due_ns, self._wake, self._due_ns)
 
     def _wake(self, wakeup_ns: int) -> None:
+        """Time out the future if its deadline has passed, else schedule another wakeup. Ignores superseded wakeups."""
         if wakeup_ns != self._wakeup_ns:
             return  # superseded by an earlier wakeup
         self._wakeup_ns = None
@@ -113,11 +114,13 @@ class _Task:
         self._loop = loop
 
     def resume(self) -> None:
+        """Queue the task's next step on the loop."""
         # Deferred, as in asyncio: the code that spawns a task or sets a future continues first, and sees none of the
         # task's exceptions.
         self._loop.ready.append(self.step)
 
     def step(self) -> None:
+        """Run the coroutine until it awaits a future or returns."""
         try:
             awaited = self._coroutine.send(None)
         except StopIteration as stop:

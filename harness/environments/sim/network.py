@@ -179,6 +179,7 @@ class SimNetwork:
             deliver(packet)
 
     def _arrive_from_client(self, delivery: tuple[Node, Delivery, object]) -> None:
+        """Deliver a client's packet, or count it as refused if the node is cut off from clients."""
         node, deliver, packet = delivery
         if node in self._cut_from_clients:
             self.counts[node].refused += 1
@@ -186,6 +187,7 @@ class SimNetwork:
             deliver(packet)
 
     def _client_delay_ns(self, node: Node) -> int:
+        """Return a random delay for a packet between a client and the node, which may include a retransmission."""
         draw = self._link_streams["harness", node].random()
         resent_ns = (
             int(draw / _RETRANSMIT_PROBABILITY * _MAX_RETRANSMIT_NS)

@@ -31,6 +31,7 @@ class ReplayBuffer:
         self._updates: deque[Packet] = deque(maxlen=_MAX_RECENT_UPDATES)
 
     def add(self, sender: str | None, kind: Hashable, frame: bytes) -> None:
+        """Store the packet if it is the first of its sender and kind in this second, or comes from a client (None)."""
         self._packets.setdefault((self._loop.now_ns // _PERIOD_NS, sender, kind), frame)
         if sender is None:
             self._updates.append((sender, frame))

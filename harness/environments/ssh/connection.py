@@ -172,6 +172,7 @@ class SshConnection:
         raise self._make_failure(f"no connection to {self.endpoint} after {count}: {problem}") from problem
 
     def _connect(self) -> None:
+        """Make one attempt to connect and log in. Closes the client if the attempt fails."""
         try:
             self._log_in(self._dial())
         except BaseException:
@@ -179,6 +180,7 @@ class SshConnection:
             raise
 
     def _log_in(self, sock: socket.socket) -> None:
+        """Authenticate over the socket. Raises `UsageError` for key problems, `_Unreachable` for network problems."""
         from paramiko import BadHostKeyException, SSHException
 
         try:
@@ -203,6 +205,7 @@ class SshConnection:
         return str(error) or "it closed the connection"
 
     def _dial(self) -> socket.socket:
+        """Open a TCP connection to the SSH server. Raises `_Unreachable`."""
         try:
             sock = socket.create_connection((self.endpoint.host, self.endpoint.port), _DIAL_TIMEOUT_S)
         except OSError as error:
@@ -211,6 +214,7 @@ class SshConnection:
         return sock
 
     def _authenticate(self, sock: socket.socket) -> None:
+        """Perform the SSH handshake and login, and enable keepalives. paramiko's exceptions propagate."""
         endpoint = self.endpoint
         self._client.connect(
             endpoint.host,
@@ -284,6 +288,8 @@ class SshConnection:
         return result.output.decode(errors="replace").strip()
 
     async def _execute(self, command: Sequence[str], deadline_s: float, stdin: bytes = b"") -> _CommandResult:
+        """Run a command on the machine, and return its exit status and output, even if the status is not 0."""
+
         def execute() -> _CommandResult:
             with closing(self._start_command(command)) as channel:
                 channel.settimeout(deadline_s + _GRACE_S)
@@ -299,6 +305,7 @@ class SshConnection:
         )
 
     def _start_command(self, command: Sequence[str]) -> paramiko.Channel:
+        """Start a command on the machine, and return its channel, positioned after any login greeting."""
         from paramiko import SSHException
 
         transport = self._transport()
@@ -315,6 +322,7 @@ class SshConnection:
         return channel
 
     def _transport(self) -> paramiko.Transport:
+        """Return the active SSH transport. Raises `ConnectionResetError` if the connection is lost."""
         transport = self._client.get_transport()
         if transport is None or not transport.is_active():
             raise ConnectionResetError("the connection is lost")
@@ -340,6 +348,7 @@ class SshConnection:
     # -- threads and exceptions
 
     async def _run_in_thread(self, description: str, work: Callable[[], T], deadline_s: float) -> T:
+        """Return the result of calling `work` in a thread. Timeouts and SSH errors become `EnvironmentFailure`."""
         from paramiko import SSHException
 
         try:

@@ -94,6 +94,7 @@ class SshEnvironment(AgentEnvironment):
         return await run_in_thread("resolve", resolve, _RESOLVE_DEADLINE_S)
 
     async def _prepare_machine(self, node: Node) -> None:
+        """Connect to the node's machine, gain root, record the node's location, and install the agent's packages."""
         connection = self._connections[node]
         await connection.connect()
         await connection.gain_root()
@@ -118,6 +119,7 @@ class SshEnvironment(AgentEnvironment):
         return all(outcomes)
 
     async def _clean_machine(self, node: Node) -> bool:
+        """Remove the run's processes, files and packet filters from the node's machine. Return whether it worked."""
         connection = self._connections[node]
         try:
             await connection.connect()
@@ -188,6 +190,7 @@ class SshEnvironment(AgentEnvironment):
 
 
 async def _reclaim_machine(machine: _MachineRecord, access: _AccessRecord, say: Callable[[str], None]) -> None:
+    """Connect to a machine of a dead run, remove what the run left, and report it. Raises `EnvironmentFailure`."""
     try:
         connection = SshConnection(machine.host, access.access(), say)
         try:
@@ -209,6 +212,7 @@ class _AccessRecord(msgspec.Struct):
     accept_unknown_hosts: bool
 
     def access(self) -> SshAccess:
+        """Return the recorded SSH login options as an `SshAccess`."""
         return SshAccess.from_names(self.identity, self.known_hosts, self.accept_unknown_hosts)
 
 

@@ -162,6 +162,7 @@ def _measure_rate(since: ClusterObservation, now: ClusterObservation, node: Node
 
 
 def _describe(setting: ClockSetting) -> str:
+    """Format a clock setting as a rate such as `x2`, or as an offset such as `+1.500 s`, with any strobe period."""
     if setting.rate != 1:
         return f"x{setting.rate:g}"
     flips = f" every {setting.strobe_ms:g} ms" if setting.strobe_ms else ""

@@ -99,6 +99,7 @@ class TriggeredInjection(Injection, frozen=True, tag_field="kind"):
 
     @property
     def node(self) -> Node:
+        """The single node that the fault targets."""
         return self.nodes[0]
 
     @property
@@ -130,6 +131,7 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
         return {self.node: was_running}
 
     async def _crash(self, environment: FaultActions) -> bool:
+        """Kill the node, and return whether it was running."""
         return await environment.kill(self.node)
 
     async def undo(self, environment: FaultActions) -> None:
@@ -157,6 +159,7 @@ class PowerLoss(Kill, frozen=True, tag="power"):
         return f"loses power before step {self.step} of syncing" if self.step else "loses power"
 
     async def _crash(self, environment: FaultActions) -> bool:
+        """Kill the node with a disk that loses and tears unsynced writes, and return whether it was running."""
         disk = DiskSetting(self.sync_delay_ms, volatile=True, torn=True, stall_at=self.step)
         await environment.set_disk(self.node, disk)
         if self.step:

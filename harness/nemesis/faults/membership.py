@@ -28,6 +28,7 @@ class ChangedMembers(Injection, frozen=True):
 
     @property
     def _leaving(self) -> tuple[Node, ...]:
+        """The target nodes that do not get new members while the fault is active."""
         return tuple(node for node in self.nodes if node not in self._joining)
 
     def describe(self) -> str:

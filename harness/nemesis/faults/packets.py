@@ -182,6 +182,7 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
 
     @property
     def _delay_ms(self) -> float:
+        """The requested delay, or else the default of the fault's kind."""
         return _KINDS[self.kind].delay_ms if self.delay is None else self.delay
 
     @property

@@ -32,6 +32,7 @@ class Partition(Injection, frozen=True):
 
     @property
     def grudge(self) -> Grudge:
+        """The partition as a grudge: for each node, the peers whose packets it drops."""
         return {node: frozenset(sources) for node, sources in self.drops.items()}
 
     @property

@@ -230,6 +230,7 @@ def _find_counterexample(
 
 
 def _extract_counterexample(result: Result) -> _Example | None:
+    """Return the result's linearizability violation in stored form, or else its isolation anomaly, or None."""
     return result.anomaly if result.violation is None else explained.serialize_violation(result.violation)
 
 
@@ -367,6 +368,7 @@ def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
 
 
 def _suggest_commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
+    """Return the (purpose, command) pairs that apply to the run: replay, run again and check again."""
     commands = [("check again", f"splitbrain check {shell(str(directory))}")]
     if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
         commands.insert(0, ("run again", results.command))
@@ -413,6 +415,7 @@ def _render_other_violations(results: SavedResults | None) -> str:
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
+    """Return the tables of checks and of faults; none for a run without results."""
     if results is None:
         return []
     checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]

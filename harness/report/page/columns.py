@@ -47,9 +47,11 @@ class TimeScale(NamedTuple):
         return [(time - start) / per_ms for time in times]
 
     def call_ms(self, op: Operation) -> float:
+        """Return the time of the operation's call in milliseconds, or its rank if it has no time."""
         return self.to_ms(op.call_time) if self.is_timed and op.call_time is not None else float(op.call_rank)
 
     def return_ms(self, op: Operation) -> float | None:
+        """Return the time of the operation's return in milliseconds, or else its rank. None if it never returned."""
         if not op.returned:
             return None
         return self.to_ms(op.return_time) if self.is_timed and op.return_time is not None else float(op.return_rank)

@@ -94,6 +94,7 @@ def _render_context(context: Iterable[ContextItem]) -> str:
 
 
 def _render_omission_note(example: Counterexample) -> str:
+    """Render a note on how many operations the counterexample omits. Empty if it omits none."""
     if not example.left_out:
         return ""
     return f'<p class="note">Only the first and the last are shown; {example.left_out} others are left out.</p>'

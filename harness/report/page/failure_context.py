@@ -68,6 +68,7 @@ def _render_active_faults(period: Period, faults: Sequence[FaultPeriod]) -> str:
 
 
 def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
+    """Return the leaders during the period in order of terms, such as `n1 in term 2, n3 in term 4`."""
     terms = [
         (leadership.term, node.name) for node in nodes for leadership in node.reigns if leadership.overlaps(period)
     ]

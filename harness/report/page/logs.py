@@ -59,6 +59,7 @@ def _read_lines(path: Path) -> Iterable[str]:
 
 
 def _parse_time_ms(line: str, origin: Origin) -> float | None:
+    """Return the time of a JSON log line in milliseconds since the run began, or None if it cannot be parsed."""
     try:
         return (_decode(line).time_ns - origin.wall_ns) / 1e6
     except msgspec.DecodeError:

@@ -80,6 +80,7 @@ class _StepCurve:
         self._min_gap_ms = 0.0
 
     def add(self, now_ms: float, value: int) -> None:
+        """Append a point unless it repeats the last value or is too close in time. Thins out a long curve."""
         if self.points and (value == self.points[-1][1] or now_ms - self.points[-1][0] < self._min_gap_ms):
             return
         self.points.append((round(now_ms, 2), value))

@@ -76,7 +76,7 @@ class Server:
         self._pages = RunPageRenderer()
 
     def application(self) -> Starlette:
-        """Return the application."""
+        """Return the Starlette application with the server's routes."""
         return Starlette(
             routes=[
                 Route("/", self.list_runs),
@@ -97,6 +97,7 @@ class Server:
         return _build_html_response(render_template("campaigns.html", build_campaigns_context(self._index)))
 
     async def serve_path(self, request: Request) -> Response:
+        """Serve a path in the store: a report page, a file, or a directory listing."""
         name = _extract_store_path(request)
         parent, _, last = name.rpartition("/")
         if last == PAGE and (target := resolve_path(self.store, parent)) is not None and target.is_directory:
@@ -110,6 +111,7 @@ class Server:
         return _build_html_response(render_template("files.html", {"path": target.path, "entries": listed}))
 
     def serve_zip(self, request: Request) -> Response:
+        """Stream a directory of the store as a zip archive. Responds with 404 for a file or the whole store."""
         target = self._require_path(_extract_store_path(request))
         if not target.is_directory or target.path == Path():
             raise HTTPException(404, "only the directory of a run or a campaign is sent as a zip archive")
@@ -149,6 +151,7 @@ class Server:
         )
 
     def _require_path(self, name: str) -> StorePath:
+        """Resolve a name within the store. Raises a 404 error if it does not exist there."""
         target = resolve_path(self.store, name)
         if target is None:
             raise HTTPException(404, "no such file in this store")
@@ -172,6 +175,7 @@ def _add_security_headers(headers: Mapping[str, str], policy: str = _SERVER_PAGE
 
 
 async def _handle_error(request: Request, error: Exception) -> Response:
+    """Return an error page with the status of an `HTTPException`, or 422 for any other error."""
     status = error.status_code if isinstance(error, HTTPException) else 422
     message = error.detail if isinstance(error, HTTPException) else str(error)
     return _build_html_response(render_template("refused.html", {"status": status, "message": message}), status)

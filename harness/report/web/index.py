@@ -98,6 +98,7 @@ class StoreIndex:
         return self._idle.wait(_REFRESH_WAIT_S if self._refreshed_at else _FIRST_REFRESH_WAIT_S)
 
     def _refresh_in_background(self) -> None:
+        """Refresh the catalogue and clear the query caches. Database and file errors are reported, not raised."""
         try:
             with closing(self.open()) as connection:
                 connection.refresh()

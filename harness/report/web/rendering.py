@@ -22,6 +22,7 @@ def render_template(name: str, context: Mapping[str, object]) -> str:
 
 @cache
 def _get_environment() -> Environment:
+    """Return the Jinja environment for the server's templates."""
     environment = Environment(
         loader=PackageLoader(__package__), autoescape=True, finalize=_escape_invisible, undefined=StrictUndefined,
         trim_blocks=True, lstrip_blocks=True,
@@ -37,6 +38,7 @@ def quote_path(path: object) -> str:
 
 
 def _escape_invisible(value: object) -> object:
+    """Escape control and invisible characters in a template value, unless it is `Markup`."""
     return value if isinstance(value, Markup) else terminal(str(value))
 
 

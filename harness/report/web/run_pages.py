@@ -50,6 +50,7 @@ def is_live(directory: Path) -> bool:
 
 
 async def _render_in_subprocess(run: Path) -> str:
+    """Return the run's HTML page, rendered by `splitbrain report` in a subprocess with a timeout."""
     command = (sys.executable, "-P", "-m", "splitbrain", "report", str(run), "--output", "-")
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)

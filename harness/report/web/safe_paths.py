@@ -143,5 +143,6 @@ class _DrainableBuffer(io.RawIOBase):
         return len(chunk)
 
     def drain(self) -> bytes:
+        """Return the bytes written since the last call, and empty the buffer."""
         data, self._chunks = b"".join(self._chunks), []
         return data
