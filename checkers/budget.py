@@ -48,11 +48,13 @@ class PausableClock:
         return (self._paused_at if self._pauses else self._clock()) - self._paused_for
 
     def pause(self) -> None:
+        """Stop the clock. Pauses nest: each needs its own `resume`."""
         if not self._pauses:
             self._paused_at = self._clock()
         self._pauses += 1
 
     def resume(self) -> None:
+        """Undo one `pause`. The clock runs again once all pauses are undone."""
         self._pauses -= 1
         if not self._pauses:
             self._paused_for += self._clock() - self._paused_at
@@ -129,6 +131,7 @@ class Meter:
         return self.exhausted is None
 
     def _check_time_limit(self, now: float) -> None:
+        """Set `exhausted`, unless it is already set, if `now` (elapsed seconds) is past the time limit."""
         if self.budget.seconds is not None and now > self.budget.seconds:
             self.exhausted = self.exhausted or f"the time budget of {self.budget.seconds:g} s is spent"
 

@@ -67,10 +67,12 @@ class TypedCheck:
         return result
 
     def _operation_at(self, call_rank: int) -> Operation:
+        """Return the operation of the history that has this call rank."""
         operations = self.history.operations
         return operations[bisect_left(operations, call_rank, key=attrgetter("call_rank"))]
 
     def _has_mistyped(self, operations: Sequence[Operation]) -> bool:
+        """Return whether any of the operations has a mistyped reply. May run briefly past the time limit."""
         with interruptible_by(self.meter.with_grace()):
             return any(self.types.find_mistyped(operations))
 
@@ -129,6 +131,7 @@ class TypedCheck:
         yield from (part for part in parts if part.violation or part.key not in affected)
 
     def _first_reply_by_key(self, replies: Sequence[MistypedReply]) -> dict[Key, MistypedReply]:
+        """Return the first of the replies for each key; under the key None if the model does not split keys."""
         first: dict[Key, MistypedReply] = {}
         for reply in replies:
             first.setdefault(reply.operation.key if self.model.splits_keys else None, reply)
@@ -158,6 +161,7 @@ class TypedCheck:
 
     @cached_property
     def _history_by_key(self) -> dict[Key, History]:
+        """The history of each key; the whole history under the key None if the model does not split keys."""
         if not self.model.splits_keys:
             return {None: self.history}
         with interruptible_by(
@@ -166,6 +170,7 @@ class TypedCheck:
             return {part.columns.keys[0]: part for part in self.history.by_key()}
 
     def _build_result(self, verdict: Verdict, reason: str, key: Key) -> Result:
+        """Return a result with this verdict for one key, attributed to the type check instead of an engine."""
         operations = len(self._history_by_key.get(key, self.history))
         return Result(verdict=verdict, reason=reason, engine=ENGINE, why=WHY, operations=operations, key=key)
 

@@ -29,7 +29,7 @@ class Verdict(StrEnum):
 
     @property
     def exit_code(self) -> int:
-        """0 valid, 1 invalid, 2 unknown."""
+        """The process exit code for this verdict: 0 valid, 1 invalid, 2 unknown."""
         return {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}[self]
 
 
@@ -272,7 +272,7 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def summary(self) -> str:
-        """The strongest levels, and the anomalies besides the violation."""
+        """A sentence on the strongest levels that the history satisfies, and on the anomalies besides the violation."""
         parts = [f"Strongest level{'s' * (len(self.strongest) > 1)}: {' and '.join(self.strongest) or 'none'}"]
         if self.undecided:
             parts.append(f"undecided: {', '.join(self.undecided)}")
@@ -346,7 +346,7 @@ class Result:
 
     @property
     def exit_code(self) -> int:
-        """0 valid, 1 invalid, 2 unknown."""
+        """The process exit code for the verdict: 0 valid, 1 invalid, 2 unknown."""
         return self.verdict.exit_code
 
     def render(self) -> str:
@@ -359,11 +359,13 @@ class Result:
 
 
 def valid_reason(operations: int, keys: int | None = None) -> str:
+    """Return the `reason` of a valid result, such as "linearizable, 5 operations on 2 keys (witness replayed)"."""
     where = "" if keys is None else f" on {keys} keys"
     return f"linearizable, {operations} operation{'s' * (operations != 1)}{where} (witness replayed)"
 
 
 def _format_edges(cycle: Sequence[Dependency]) -> list[str]:
+    """Return an aligned line for each of the first MAX_ROWS edges, with its arrow and its explanation."""
     arrows = [f"{edge.before} -{edge.kind}-> {edge.after}" for edge in cycle[:MAX_ROWS]]
     lines = [f"    {arrow:<{max(map(len, arrows))}}  {edge.why}" for arrow, edge in zip(arrows, cycle, strict=False)]
     return lines + ([f"    ... {len(cycle) - MAX_ROWS} more"] if len(cycle) > MAX_ROWS else [])

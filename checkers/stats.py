@@ -100,7 +100,7 @@ def _time_or_none(time_ns: int | None) -> int | None:
 
 
 def _longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPeriod]) -> float | None:
-    """Return the longest recovery: see `Statistics.recovery_s`."""
+    """Return the longest recovery after faults were healed, in seconds; see `Statistics.recovery_s`."""
     returns = sorted(
         (call.returned_ns, call.invoked_ns)
         for call in calls

@@ -72,9 +72,11 @@ class Diagnoser:
 
     @cached_property
     def _staleness(self) -> Staleness:
+        """The staleness bounds that the misses of all keys establish together."""
         return Staleness([miss for key in self.keys.values() for miss in key.misses])
 
     def _is_lost(self, miss: Miss) -> bool:
+        """Return whether the miss counts as a lost write: it may be one, and ordinary staleness does not explain it."""
         return miss.may_be_lost and not self._staleness.explains(miss)  # the first is cheap, the second needs all keys
 
     def diagnose(self, violation: Violation) -> Violation:
@@ -102,12 +104,15 @@ class KeyAnomalies:
 
     @cached_property
     def misses(self) -> Sequence[Miss]:
+        """The reads of this key that missed a completed write, computed once."""
         return self._find_misses()
 
     def _find_misses(self) -> Sequence[Miss]:
+        """Return a `Miss` for each read of this key that missed a completed write. The base class finds none."""
         return ()
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
+        """Return the name of the anomaly that a violation on this key shows, or None if no name applies."""
         return None
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
@@ -123,17 +128,18 @@ class _ValueAnomalies(KeyAnomalies):
 
     @cached_property
     def _miss_by_read(self) -> dict[int, Miss]:
-        """If a read misses several writes, the one that is most likely lost takes precedence."""
+        """The miss of each read, by call rank. Of several, the one most likely to be a lost write is chosen."""
         return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
 
     def _classify(self, op: Operation) -> AnomalyName | None:
-        """Return the anomaly that the operation shows by itself."""
+        """Return the anomaly that the operation shows by itself (unexpected value, lost write, stale read), or None."""
         miss = self._miss_by_read.get(op.call_rank)
         if miss is None:
             return AnomalyName.UNEXPECTED_VALUE if self._is_unexpected(op) else None
         return AnomalyName.LOST_WRITE if self._is_lost(miss) else AnomalyName.STALE_READ
 
     def _is_unexpected(self, op: Operation) -> bool:
+        """Return whether the operation returned a value that no write can have produced."""
         return False
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
@@ -147,12 +153,14 @@ class _ValueAnomalies(KeyAnomalies):
         return remainder._replace(ops=_forget_outcomes(remainder.ops, lambda op: self._is_same_kind(op, blocked)))
 
     def _is_same_kind(self, op: Operation, blocked: Operation) -> bool:
+        """Return whether `op` shows the same anomaly as `blocked`, and so should be removed along with it."""
         return self._classify(op) is self._classify(blocked)
 
 
 class _RegisterAnomalies(_ValueAnomalies):
     @property
     def _initial(self) -> Hashable:
+        """The register's initial value, without the version that a versioned model pairs it with."""
         model = self.original.model
         return model.initial[0] if isinstance(model.initial, tuple) and not model.single_value else model.initial
 
@@ -165,6 +173,7 @@ class _RegisterAnomalies(_ValueAnomalies):
 
     @cached_property
     def _value_by_version(self) -> dict[int, Hashable]:
+        """The first value that an update reported for each version."""
         return values_by_version(op for op in self.original.ops if is_update(op))
 
     def _find_misses(self) -> Sequence[Miss]:
@@ -179,6 +188,7 @@ class _RegisterAnomalies(_ValueAnomalies):
         return super()._is_same_kind(op, blocked) and self._has_wrong_version(op) == self._has_wrong_version(blocked)
 
     def _has_wrong_version(self, op: Operation) -> bool:
+        """Return whether the operation reports a version that an update reported with a different value."""
         return op.version is not None and self._value_by_version.get(op.version, value_after(op)) != value_after(op)
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
@@ -202,6 +212,7 @@ class _RegisterAnomalies(_ValueAnomalies):
         return Remainder(ops, models.cas_register(self._initial))
 
     def _expects_unwritten_value(self, update: Operation) -> bool:
+        """Return whether the update is a cas whose expected value is never written."""
         return update.f == "cas" and cas_argument(update)[0] not in self._first_write_ranks
 
 
@@ -226,6 +237,7 @@ class _MapAnomalies(_ValueAnomalies):
 
     @cached_property
     def _is_satisfiable(self) -> Callable[[Operation], bool]:
+        """The model's predicate for whether an operation is legal in some state that this key's writes can produce."""
         ops, model = self.original
         assert model.satisfiable is not None, "built-in maps have this hint"
         return model.satisfiable(ops)
@@ -263,6 +275,7 @@ class _CounterAnomalies(_ValueAnomalies):
 
     @cached_property
     def _adds(self) -> Sequence[Operation]:
+        """The `add` operations whose amount is an integer."""
         return [op for op in self.original.ops if op.f == "add" and type(op.value) is int]
 
     @cached_property
@@ -331,7 +344,8 @@ class _SetAnomalies(KeyAnomalies):
         return list(find_set_misses([op for op in self.original.ops if not _is_malformed(op)]))
 
     @cached_property
-    def _names(self) -> dict[Hashable, AnomalyName]:
+    def _anomaly_by_element(self) -> dict[Hashable, AnomalyName]:
+        """The anomaly of each element that was read but never added, or added but missed by a read."""
         ops, model = self.original
         added = {*as_elements(model.initial), *(op.value for op in ops if op.f == "add")}
         read = frozenset().union(*(as_elements(op.result) for op in ops if op.f == "read"))
@@ -343,17 +357,19 @@ class _SetAnomalies(KeyAnomalies):
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         blocked = violation.blocked
         if violation.judge.projected_to:
-            return self._names.get(violation.judge.projected_to[0])
+            return self._anomaly_by_element.get(violation.judge.projected_to[0])
         if blocked.f != "read":
             return None
-        if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(self._names.get, as_elements(blocked.result)):
+        if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(
+            self._anomaly_by_element.get, as_elements(blocked.result)
+        ):
             return AnomalyName.UNEXPECTED_VALUE
         return AnomalyName.DUPLICATE if find_duplicate(blocked.result) else None
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         if violation.anomaly is None or _is_malformed(violation.blocked):
             return super().remove(violation, remainder)
-        ignored = {element for element, name in self._names.items() if name is violation.anomaly}
+        ignored = {element for element, name in self._anomaly_by_element.items() if name is violation.anomaly}
 
         def without_ignored(read: Operation) -> Operation:
             if violation.anomaly is AnomalyName.DUPLICATE or isinstance(read.result, frozenset):
@@ -372,6 +388,7 @@ class _QueueAnomalies(KeyAnomalies):
 
     @cached_property
     def _names(self) -> dict[Hashable, AnomalyName]:
+        """The anomaly of each value that was removed more often than it was added, or was certainly lost."""
         ops = self.original.ops
         added = Counter(op.value for op in ops if op.f in INSERTIONS)
         removed = Counter(op.result for op in ops if op.f not in INSERTIONS and op.returned and op.result is not None)
@@ -408,6 +425,7 @@ class _QueueAnomalies(KeyAnomalies):
 
 
 def _choose_anomalies_class(model: Model) -> type[KeyAnomalies]:
+    """Return the `KeyAnomalies` subclass for the model's data type, or the base class if there is none."""
     if model.datatype in ("register", *VERSIONED_REGISTERS):
         return _RegisterAnomalies
     if model.datatype in QUEUES and starts_empty(model):
@@ -425,6 +443,7 @@ def _is_malformed(op: Operation) -> bool:
 
 
 def _found_empty(op: Operation) -> bool:
+    """Return whether the operation is a completed dequeue or pop that returned null."""
     return op.f not in INSERTIONS and op.returned and op.result is None
 
 
@@ -440,4 +459,5 @@ def _forget_outcomes(ops: Sequence[Operation], should_forget: Callable[[Operatio
 
 
 def _as_plain_write(update: Operation) -> Operation:
+    """Return the update as an unconditional, unversioned write of the value that it leaves."""
     return structs.replace(update, f="write", value=value_after(update), version=None)

@@ -43,6 +43,7 @@ def legacy_rule(violation: Violation) -> BrokenRule:
 
 
 def _get_version(operation: Operation) -> int | None:
+    """Return the version that the operation reported; None if it has none or is indeterminate."""
     return None if operation.status == "info" else operation.version
 
 
@@ -53,6 +54,7 @@ def _describe_kind(operation: Operation) -> str:
 
 
 def _format_outcome(operation: Operation) -> str:
+    """Return "?" if the operation is indeterminate, its error if it failed, and otherwise its result or "ok"."""
     if operation.status == "info":
         return "?"
     if operation.status == "fail":
@@ -71,6 +73,7 @@ def _format_register_value(operation: Operation) -> str:
 
 
 def _format_json(value: object) -> str:
+    """Format a value as JSON, abbreviating long lists and long strings."""
     if isinstance(value, list):
         more = [f"... {len(value) - MAX_ITEMS} more"] if len(value) > MAX_ITEMS else []
         return f"[{', '.join([*map(_format_json, value[:MAX_ITEMS]), *more])}]"

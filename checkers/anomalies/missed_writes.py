@@ -83,10 +83,12 @@ def call_time(op: Operation) -> float:
 
 
 def return_time(op: Operation) -> float:
+    """Return when the operation returned, or its return rank if it has no return time."""
     return op.return_rank if op.return_time is None else op.return_time
 
 
 def _last_fault_before(fault_times: Sequence[float], time: float) -> float:
+    """Return the latest of the sorted `fault_times` that is at or before `time`, or -infinity."""
     index = bisect_right(fault_times, time)
     return fault_times[index - 1] if index else -inf
 
@@ -236,10 +238,12 @@ class _Register:
         return False
 
     def _is_read_before(self, write: Update, read: Operation) -> bool:
+        """Return whether the first reader of the written value returned before `read` was called."""
         reader = self._first_reader.get(write.value)
         return reader is not None and reader.return_rank < read.call_rank
 
     def _is_read_after(self, write: Update, read: Operation) -> bool:
+        """Return whether the last reader of the written value returned after `read` did."""
         reader = self._last_reader.get(write.value)
         return reader is not None and reader.return_rank > read.return_rank
 
@@ -303,6 +307,7 @@ def _find_append_misses(
 
 
 def _find_gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]:
+    """Return the gets whose result does not contain `value` as a substring."""
     offset = gets[-1].result.find(value) if gets else 0  # an appended value rarely moves, so this saves most searches
     return [get for get in gets if not get.result.startswith(value, offset) and value not in get.result]
 
@@ -371,6 +376,7 @@ def find_counter_misses(ops: Sequence[Operation], initial: int) -> Iterator[Miss
 
 
 def is_grow_only(ops: Iterable[Operation]) -> bool:
+    """Return whether every `add` of a counter has a non-negative integer amount."""
     return all(type(op.value) is int and op.value >= 0 for op in interruptible(ops) if op.f == "add")
 
 

@@ -79,6 +79,7 @@ def _parse_key(cell: str) -> object:
 
 
 def _parse_cell(cell: str) -> object:
+    """Return the cell as a JSON value, as one of `LITERALS`, or else as a string. `1.0` becomes the integer 1."""
     try:
         value = msgspec.json.decode(cell)
     except (msgspec.DecodeError, RecursionError):

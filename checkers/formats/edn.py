@@ -120,12 +120,14 @@ class Reader:
         self.form_length = self.form_length + len(piece) if len(stack) > self._base_depth or self._string_pieces else 0
 
     def _pop_completed_form(self) -> Iterator[tuple[int, Any]]:
+        """Yield (first line, form) if a top-level form has just been completed, and remove it from the stack."""
         forms = self._stack[-1][1]
         if len(self._stack) == self._base_depth and forms:
             self._may_open_wrapper = False
             yield self.form_line, forms.pop()
 
     def _handle_token(self, kind: str, token: str) -> None:
+        """Open or close a collection, record a prefix or add a value, by the token's kind. Raises EdnError."""
         if kind == "bad":
             raise EdnError(f"unexpected {token!r}")
         if self._is_wrapper_closed and not self._is_in_discard(token):
@@ -156,6 +158,7 @@ class Reader:
         return token == DISCARD or len(self._stack) > 1 or any(prefix == DISCARD for _, prefix in self._prefixes)
 
     def _open(self, bracket: str) -> None:
+        """Push a new collection onto the stack, noting if it may wrap the whole file. Raises EdnError if too deep."""
         depth = len(self._stack)
         if depth > self._base_depth + self._limits.nesting:  # not counting the map of the operation
             raise EdnError(too_deep_message(self._limits))
@@ -166,9 +169,11 @@ class Reader:
             self._prefixes.clear()
 
     def _is_next_form_dropped(self) -> bool:
+        """Return whether a discard or metadata prefix is pending, so that the next form is not a value."""
         return any(prefix in (DISCARD, META) for _, prefix in self._prefixes)
 
     def _close(self, bracket: str) -> None:
+        """Pop the innermost collection and add it to its parent. Raises EdnError if the bracket does not match."""
         depth = len(self._stack)
         opened, items = self._stack[-1]
         if CLOSING_BRACKETS.get(opened) != bracket:
@@ -230,6 +235,7 @@ def _qualify_key(namespace: str, key: object) -> object:
 
 
 def _build_map(items: list[Any]) -> dict[Any, Any]:
+    """Return a dict from alternating keys and values. Raises EdnError for a missing value or a duplicate key."""
     if len(items) % 2:
         raise EdnError("a map with a key that has no value")
     mapping: dict[Any, Any] = {}
@@ -251,6 +257,7 @@ def _make_hashable(form: object) -> object:
 
 
 def _build_set(items: list[Any]) -> Set:
+    """Return a set of the items, made hashable. Raises EdnError for a duplicate element."""
     elements = Set(map(_make_hashable, items))
     if len(elements) < len(items):
         raise EdnError("a set with an element twice")

@@ -80,6 +80,7 @@ def parse_atom(word: str) -> object:
 
 
 def _parse_number(word: str) -> object:
+    """Parse an EDN integer, float, decimal or ratio. Raises EdnError if it is malformed or has too many digits."""
     if len(word) > MAX_DIGITS:
         raise EdnError(f"a number of {len(word)} digits; the limit is {MAX_DIGITS}")
     integer = re.fullmatch(INTEGER, word)
@@ -95,6 +96,7 @@ def _parse_number(word: str) -> object:
 
 
 def _parse_integer(word: str, match: re.Match[str]) -> int:
+    """Return the decimal, hexadecimal, octal or radix integer that matched `INTEGER`. Raises EdnError."""
     digits, base = match["d"], 10
     for name, group_base in (("x", 16), ("o", 8), ("digits", int(match["radix"] or 0))):
         if match[name] is not None:
@@ -106,6 +108,7 @@ def _parse_integer(word: str, match: re.Match[str]) -> int:
 
 
 def _parse_float(digits: str, decimal_suffix: str) -> object:
+    """Return a `Float`, or an exact decimal `Number` if the literal has the suffix M. Raises EdnError."""
     if not decimal_suffix:
         return Float(digits)
     try:
@@ -140,6 +143,7 @@ def parse_string(quoted: str) -> str:
 
 
 def _decode_escape(match: re.Match[str]) -> str:
+    """Return the character for a named, Unicode or octal backslash escape. Raises EdnError for any other."""
     escape = match[1]
     if escape in ESCAPES:
         return ESCAPES[escape]

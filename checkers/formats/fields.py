@@ -173,6 +173,7 @@ class FieldMapper:
                 self.names.setdefault(role, matching[0])
 
     def _record_ignored(self, record: Record, line: int, event: Event) -> None:
+        """Remember the first non-null occurrence of each field without a role, for up to MAX_IGNORED_FIELDS fields."""
         for name, value in record.items():
             is_new = name not in self.ignored and name not in self.names.values()
             if is_new and value is not None and len(self.ignored) < MAX_IGNORED_FIELDS:
@@ -266,10 +267,12 @@ def _is_error(error: object) -> bool:
 
 
 def _is_not_found(error: object) -> bool:
+    """Return whether the error is a string or keyword that matches `NOT_FOUND`."""
     return isinstance(error, str | Word) and matches_name(str(error)[:200], NOT_FOUND)
 
 
 def _is_event_type(kind: object) -> bool:
+    """Return whether `kind` is a string in `TYPES`."""
     return isinstance(kind, str) and kind in TYPES
 
 
@@ -279,6 +282,7 @@ def _is_annotation(f: object, kind: object) -> bool:
 
 
 def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Event:
+    """Return an event of type `kind` from a record's fields by role. A completion's result becomes its value."""
     error, version = by_role.get("error"), by_role.get("version", UNSET)
     return Event(
         index=by_role.get("index", MISSING),

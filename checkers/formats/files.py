@@ -52,11 +52,13 @@ class LineReader(io.BufferedReader):
         return line
 
     def _check_line_lengths(self, block: bytes) -> None:
+        """Raise if any line of the block exceeds the line limit or the memory budget."""
         for number, line in enumerate(block.splitlines(keepends=True)):
             self._check_line_length(len(line), number)
 
     @property
     def _max_line_bytes(self) -> int:
+        """The maximum size of a line: the line limit, or the remaining memory budget if that is smaller."""
         bytes_left = self._meter.bytes_left
         return self._limits.line_bytes if bytes_left is None else min(bytes_left, self._limits.line_bytes)
 
@@ -134,6 +136,7 @@ class _PipeReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: "WriteableBuffer") -> int:
+        """Read into the buffer and return the byte count. Raises BudgetExceededError if time runs out while waiting."""
         seconds_left = self._meter.seconds_left
         ready = not self._may_wait or seconds_left is None or select.select([self._file], [], [], seconds_left)[0]
         if not (ready and self._meter.read_clock()):
@@ -207,6 +210,7 @@ class _Decompressor(io.RawIOBase):
         return True
 
     def readinto(self, buffer: "WriteableBuffer") -> int:
+        """Copy decompressed bytes into the buffer and return their number; 0 at the end of the file."""
         target = memoryview(buffer).cast("B")
         while not self._output:
             if not self._decompress_chunk():
@@ -243,6 +247,7 @@ class _Decompressor(io.RawIOBase):
         return True
 
     def _corruption_error(self, reason: str) -> HistoryError:
+        """Return (not raise) the error for a corrupt compressed file, with advice on verifying it."""
         name = self._codec.name
         return HistoryError(f"{self._source}: broken {name}: {reason}; verify with {name} -t, and copy the file again")
 

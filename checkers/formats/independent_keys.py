@@ -108,6 +108,7 @@ def require_unkeyed_batches(batches: Iterable[Batch], source: str) -> Iterator[B
 
 
 def _take_invocations(events: NumberedEvents, count: int) -> NumberedEvents:
+    """Yield the events, completions too, up to and including invocation number `count`."""
     for pair in events:
         yield pair
         count -= pair[1].type == "invoke"
@@ -166,6 +167,7 @@ def _split_value(event: Event) -> tuple[Key, object] | None:
 
 
 def _classify_invocation(event: Event) -> KeyEvidence:
+    """Return how strongly the shape of an invocation's value suggests that it is a [key value] pair."""
     pair = _split_value(event)
     if pair is None or is_transaction(event.value):
         return KeyEvidence.UNKEYED
@@ -209,4 +211,5 @@ def _is_keyed_reply(call: Event, reply: Event) -> bool:
 
 
 def _describe_event(event: Event) -> str:
+    """Return "<operation name> of <value>", for error messages."""
     return f"{event.f} of {event.value!r}"

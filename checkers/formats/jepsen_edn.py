@@ -87,7 +87,7 @@ def _unwrap_instant(form: Any) -> Any:  # noqa: ANN401 - any EDN value
 
 
 def _build_event(form: dict[Any, Any], clients: ClientTracker, where: str) -> Event:
-    """Return the event that a map describes."""
+    """Convert an EDN map to an `Event`. Raises HistoryError, prefixed with `where`, if it is malformed."""
     if keyword_name(form.get(PROCESS)) == NEMESIS:
         return Event(
             type="info",
@@ -117,10 +117,12 @@ def _build_event(form: dict[Any, Any], clients: ClientTracker, where: str) -> Ev
 
 
 def _get_index(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - validated by the history
+    """Return the `:index` of an event map, or MISSING."""
     return form.get(INDEX, MISSING)
 
 
 def _get_time(form: dict[Any, Any]) -> Any:  # noqa: ANN401 - validated by the history
+    """Return the `:time` of an event map, with an #inst as its timestamp string, or MISSING."""
     time = form.get(TIME, MISSING)
     return time if type(time) is int else _unwrap_instant(time)
 
@@ -131,6 +133,7 @@ def keyword_name(form: object) -> str:
 
 
 def _parse_key(form: object, where: str) -> Any:  # noqa: ANN401 - EDN allows more key types than JSON
+    """Return an EDN form as a hashable key. Raises HistoryError, prefixed with `where`, if that is impossible."""
     if form is None or type(form) is int or type(form) is str:
         return form
     try:

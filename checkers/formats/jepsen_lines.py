@@ -92,6 +92,7 @@ class OperationParser:
         return next(self._continuation, None)
 
     def _parse_tab_separated(self, rest: str) -> OperationFields:
+        """Parse the tab-separated rest of a line into (name, value, error or None). Raises EdnError."""
         f, *fields = rest.split("\t")
         if not fields:
             raise EdnError(NO_VALUE)
@@ -103,6 +104,7 @@ class OperationParser:
         return self._parse_name(f), value, "\t".join(fields[1:]) if len(fields) > 1 else None
 
     def _parse_space_separated(self, rest: str, kind: str) -> OperationFields:
+        """Parse the space-separated rest of a line into (name, value, error or None). Raises EdnError."""
         f, _, text = rest.partition(" ")
         if not text.strip():
             raise EdnError(NO_VALUE)
@@ -112,6 +114,7 @@ class OperationParser:
         return self._parse_name(f), value, trailing.strip() or None
 
     def _parse_name(self, text: str) -> str:
+        """Return the operation name in `text`, without its colon. Raises EdnError unless it is one non-nil form."""
         form, trailing = self._parse_form(text)
         if trailing.strip() or form is None:
             raise EdnError(f"{format_excerpt(text)} is not the name of an operation")

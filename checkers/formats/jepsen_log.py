@@ -91,6 +91,7 @@ class LogParser:
             self._has_second_test = True
 
     def _parse_json_line(self, text: str) -> JsonLine | None:
+        """Decode an entry of a JSON log, or return None if the line is not one."""
         try:
             return self._decode_json(text)
         except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):

@@ -103,6 +103,7 @@ class _Splitter:
         return False
 
     def _buffer(self, piece: bytes) -> None:
+        """Append a piece to the object being read. Raises HistoryError if the object exceeds the line limit."""
         self._pieces.append(piece)
         self._buffered_bytes += len(piece)
         if self._buffered_bytes > self._limits.line_bytes:

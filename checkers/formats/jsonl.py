@@ -61,6 +61,7 @@ def parse_events(lines: Iterable[bytes], source: str, truncated_tail: TruncatedT
 
 
 def _parse_native_batches(blocks: Iterable[bytes], source: str, truncated_tail: TruncatedTail) -> Iterator[Batch]:
+    """Yield the line numbers and events of each block of a native file, under the default limits."""
     return _decode_blocks(blocks, _NativeDecoder(source, DEFAULT_LIMITS), truncated_tail)
 
 
@@ -77,6 +78,7 @@ def parse_batches(
 def _decode_blocks(
     blocks: Iterable[bytes], decoder: "_NativeDecoder", truncated_tail: TruncatedTail
 ) -> Iterator[Batch]:
+    """Yield the line numbers and events of each block. A cut-off last line is dropped or raises HistoryError."""
     number, source = 1, decoder.source
     for block in filter(None, blocks):
         if not block.endswith(b"\n") and _is_complete_line(block[block.rfind(b"\n") + 1 :]):
@@ -137,6 +139,7 @@ class _NativeDecoder:
         return numbers, decoded
 
     def _decode_record(self, line: bytes, number: int) -> dict[str, Any]:
+        """Decode one line as a JSON object. Raises HistoryError, which names line `number`."""
         try:
             if len(line) > self._limits.nesting:
                 raise_recursion_limit(self._limits, line.count(b"[") + line.count(b"{"))

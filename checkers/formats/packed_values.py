@@ -51,6 +51,7 @@ def _rename_to_txn(events: NumberedEvents) -> NumberedEvents:
 
 
 def _is_versioned(value: object) -> bool:
+    """Return whether the value has the shape [version value], with an integer or nil as the version."""
     return isinstance(value, list) and len(value) == 2 and (value[0] is None or type(value[0]) is int)
 
 

@@ -180,6 +180,7 @@ def _tee_batches(batches: Iterator[jsonl.Batch], peeked: list[jsonl.Batch]) -> I
 
 
 def _flatten_batches(batches: Iterable[jsonl.Batch]) -> NumberedEvents:
+    """Iterate over the (line, event) pairs of all batches."""
     return (pair for numbers, events in batches for pair in zip(numbers, events, strict=True))
 
 

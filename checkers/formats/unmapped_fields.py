@@ -26,6 +26,7 @@ def describe_mapping(fields: FieldMapper) -> str:
 
 
 def _list_notes(fields: FieldMapper) -> Iterator[str]:
+    """Yield a phrase each for the renamed fields, the ignored fields and the skipped lines, if there are any."""
     renamed = [f"{format_value(name)} as {role}" for role, name in fields.names.items() if name != role]
     if renamed:
         yield f"read {', '.join(renamed)}"

@@ -36,6 +36,7 @@ def describe_operation(op: Operation) -> str:
 
 
 def _describe_success(op: Operation) -> str:
+    """Return a past-tense phrase for a successful operation, such as "replaced 1 by 2"."""
     if op.recorded_as == "delete":
         return "deleted it"
     if op.recorded_as == "drain":
@@ -54,6 +55,7 @@ def _describe_success(op: Operation) -> str:
 
 
 def _describe_failure(op: Operation) -> str:
+    """Return a past-tense phrase for a failed operation, such as "could not replace 1, since it saw 3"."""
     pair = _format_cas_pair(op)
     if pair is None or op.error != "mismatch":
         return f"failed to {_describe_call(op)}"
@@ -61,6 +63,7 @@ def _describe_failure(op: Operation) -> str:
 
 
 def _describe_call(op: Operation) -> str:
+    """Return the operation's name and any argument, such as "write 3"."""
     if op.recorded_as:
         return op.recorded_as
     return f"{op.f}" if op.value is None and str(op.f) not in UPDATES else f"{op.f} {format_value(op.value)}"

@@ -46,6 +46,7 @@ def _format_set_elements(values: Iterable[object], depth: int) -> list[str]:
 
 
 def _first_items(values: Iterable[object]) -> list[object]:
+    """Return the first MAX_ITEMS values."""
     return [value for _, value in zip(range(MAX_ITEMS), values, strict=False)]
 
 
@@ -64,6 +65,7 @@ def _format_string(value: str) -> str:
 
 
 def _truncate(text: str) -> str:
+    """Cut the text to MAX_STRING_LENGTH characters, ending it with "..." if it was longer."""
     return text if len(text) <= MAX_STRING_LENGTH else f"{text[: MAX_STRING_LENGTH - 3]}..."
 
 

@@ -68,6 +68,7 @@ class TimeFormatter:
         return f"{called} to {self.format_return(operation)}{self.suffix}"
 
     def _format_time(self, time: float) -> str:
+        """Format a time relative to the start, in milliseconds if `_in_ms` and otherwise in its own unit."""
         if self._in_ms:
             return f"{(time - self._start) / NS_PER_MS:.3f}"
         elapsed = time - self._start

@@ -161,6 +161,7 @@ def _as_pending(op: Operation) -> Operation:
 
 
 def _lacks_a_time(operation: Operation) -> bool:
+    """Return whether the operation has no call time, or returned but has no return time."""
     return operation.call_time is None or (operation.returned and operation.return_time is None)
 
 

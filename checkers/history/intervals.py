@@ -69,6 +69,7 @@ def _find_problem(op: Operation) -> str:
 
 
 def _is_time(time: object) -> bool:
+    """Return whether the value is a finite real number other than a boolean."""
     return isinstance(time, Real) and not isinstance(time, bool) and isfinite(time)
 
 

@@ -41,11 +41,13 @@ def _parse_string(text: str) -> float | None:
 
 @cache
 def _date_pattern() -> re.Pattern[str]:
+    """Return the compiled `DATE` regular expression."""
     return re.compile(DATE)
 
 
 @lru_cache(maxsize=256)
 def _epoch_seconds(date_time: str, zone: str) -> int | None:
+    """Return an ISO date and time as Unix seconds, or None if invalid. A zone without + or - means UTC."""
     try:
         return int(datetime.fromisoformat(date_time + (zone if zone.startswith(("+", "-")) else "Z")).timestamp())
     except ValueError:

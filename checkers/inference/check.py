@@ -255,6 +255,7 @@ def _depends_on_real_time(anomaly: IsolationAnomaly) -> bool:
 
 
 def _reads_nil(op: Operation, name: str) -> bool:
+    """Return whether a successful read returned null or, if the model `name` is multi-register, a txn read null."""
     if op.status == "ok" and op.f == "txn" and name == "multi-register":
         return any(not step.writes and step.value is None for step in parse_micro_ops(op))
     return op.status == "ok" and op.f == "read" and op.result is None

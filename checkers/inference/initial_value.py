@@ -29,10 +29,12 @@ class InitialValue(msgspec.Struct, frozen=True):
 
     @property
     def is_unknown(self) -> bool:
+        """Whether the user declared the initial value to be unknown."""
         return self.text == UNKNOWN
 
     @property
     def is_default(self) -> bool:
+        """Whether no initial value was given, so that the model's default applies."""
         return self.value is None and not self.is_unknown
 
     def differs_by_key(self, model: str, loaded: formats.LoadedHistory) -> bool:
@@ -45,6 +47,7 @@ class InitialValue(msgspec.Struct, frozen=True):
         return self.is_unknown or is_by_key
 
     def by_key(self, loaded: formats.LoadedHistory) -> dict[object, object]:
+        """Return the initial value of each key, with the names resolved to the keys of the loaded history."""
         return self._resolve_names(loaded, set(loaded.history.columns.keys))
 
     def for_model(self, model: str, loaded: formats.LoadedHistory) -> object:
@@ -54,6 +57,7 @@ class InitialValue(msgspec.Struct, frozen=True):
         return _as_edn(self.value) if loaded.form in JEPSEN_FORMATS else _as_json(self.value)
 
     def _resolve_names(self, loaded: formats.LoadedHistory, known_names: Collection[object]) -> dict[object, object]:
+        """Return the map of initial values converted to the file's format, with its names matched to `known_names`."""
         as_json = loaded.form not in JEPSEN_FORMATS
         value = _as_json(self.value) if as_json else _as_edn(self.value)
         return {_resolve_name(name, known_names, as_json): initial for name, initial in value.items()}

@@ -33,9 +33,11 @@ class _CompilerListener(event.Listener):
     """
 
     def on_start(self, event: object) -> None:
+        """Pause the check's clock while numba compiles."""
         pause_clock()
 
     def on_end(self, event: object) -> None:
+        """Resume the check's clock after compilation."""
         resume_clock()
 
 

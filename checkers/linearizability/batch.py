@@ -49,6 +49,7 @@ class ValidKeys:
             )
 
     def _group_by_key(self, indexes: Sequence[int]) -> dict[int, list[int]]:
+        """Return the operation indexes grouped by key number, in their given order."""
         key, groups = self.split.whole.columns.key, defaultdict(list)
         for index in indexes:
             groups[key[index]].append(index)

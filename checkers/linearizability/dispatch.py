@@ -61,22 +61,26 @@ class Engine(NamedTuple):
 
 
 def _run_sequential(problem: Problem) -> Decision | None:
+    """Try the operations in completion order. Return None if that does not decide the history."""
     return completion_order.decide(problem.history, problem.model, problem.meter)
 
 
 def _run_versions(problem: Problem) -> Decision | None:
+    """Decide a register history from the versions in its replies, or return None if they do not suffice."""
     from splitbrain.checkers.linearizability.register import versions
 
     return _decide_on_relevant(problem, lambda operations: versions.decide(operations, problem.model, problem.backend))
 
 
 def _run_register(problem: Problem) -> Decision | None:
+    """Decide a register history with unique written values by its zones, or return None if that does not apply."""
     return _decide_on_relevant(
         problem, lambda operations: unique_register.decide(operations, problem.model, problem.backend)
     )
 
 
 def _run_queue(problem: Problem) -> Decision | None:
+    """Decide a queue or stack history with the sweep engine, or return None if it is inconclusive."""
     from splitbrain.checkers.linearizability.queue import engine
 
     return engine.decide(problem.history, problem.model, problem.meter, problem.backend)
@@ -102,6 +106,7 @@ def _run_likely_order(problem: Problem) -> Decision | None:
 
 
 def _run_greedy(problem: Problem) -> Decision | None:
+    """Return a positive decision if the greedy engine finds a linearization within its steps; otherwise None."""
     history, model, meter, *_ = problem
     with suppress(BudgetExceededError):
         if order := GreedyLinearizer(
@@ -112,6 +117,7 @@ def _run_greedy(problem: Problem) -> Decision | None:
 
 
 def _run_search(problem: Problem) -> Decision:
+    """Decide the history with the general search. Prechecks run too, unless the history is itself only a part."""
     from splitbrain.checkers.linearizability.search import engine
 
     history, model, meter, backend, is_part = problem
@@ -120,6 +126,7 @@ def _run_search(problem: Problem) -> Decision:
 
 
 def _run_wing_gong(problem: Problem) -> Decision | None:
+    """Decide the history with the Wing-Gong search over its relevant operations."""
     from splitbrain.checkers.linearizability import wing_gong
 
     return _decide_on_relevant(problem, lambda operations: wing_gong.search(operations, problem.model, problem.meter))
@@ -142,10 +149,12 @@ def _is_concurrent_register(problem: Problem) -> bool:
 
 
 def _is_queue(problem: Problem) -> bool:
+    """Return whether the model's data type is one of `QUEUES`."""
     return problem.model.datatype in QUEUES
 
 
 def _has_unique_values(problem: Problem) -> bool:
+    """Return whether the model holds a single value, and a sample suggests that no value is written twice."""
     return problem.model.single_value and unique_register.seems_to_have_unique_values(problem.history)
 
 
@@ -184,6 +193,7 @@ def is_automatic(name: str) -> bool:
 
 
 def _choose_first_engine(problem: Problem) -> Engine:
+    """Return the first engine of `ENGINES_IN_ORDER` that applies to the problem."""
     for engine in ENGINES_IN_ORDER:
         if engine.applies(problem):
             return engine
@@ -265,9 +275,11 @@ class KeyDecisions:
 
     @cached_property
     def split(self) -> KeySplit:
+        """The history's operations, grouped by key."""
         return KeySplit(self._history)
 
     def _get_key_history(self, key: int) -> History:
+        """Return the history of key number `key`, or the whole history if it is not checked key by key."""
         is_split = self._model.splits_keys and len(self._history.columns.keys) > 1
         return self.split.part(key, lazily=True) if is_split else self._history
 
@@ -313,6 +325,7 @@ class KeyDecisions:
             yield part, decision
 
     def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
+        """Yield (history, decision) for each key from number `first` on; a rejected key first if time is short."""
         urgent = [search.layout.scalars.key] if self._must_confirm_first(search) else []
         for key in dict.fromkeys([*urgent, *range(first, search.keys)]):
             decision = search.decide_key(key, self._meter)

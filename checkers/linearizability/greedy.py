@@ -83,6 +83,7 @@ class GreedyLinearizer:
         return None
 
     def _step(self, state: State, op: Operation) -> State | Illegal:
+        """Charge one step to the meter and apply the model. Raises BudgetExceededError."""
         if not self._meter.spend():
             raise BudgetExceededError
         return self._model.step(state, op)

@@ -117,6 +117,7 @@ def _list_segments(history: History, model: Model) -> Iterator[History]:
 
 
 def _overlaps(earlier: Operation, op: Operation) -> bool:
+    """Return whether `earlier` had not yet returned when `op` was called."""
     return earlier.return_rank > op.call_rank
 
 

@@ -36,6 +36,7 @@ def _is_silent_add(operation: Operation) -> bool:
 
 
 def _counter_step(total: State, operation: Operation) -> State | Illegal:
+    """Return the total after an `add` or `read`, or ILLEGAL if the operation reported a different total."""
     assert isinstance(total, int)
     if operation.f == "read":
         return total if operation.status != "ok" or operation.result == total else ILLEGAL
@@ -124,7 +125,7 @@ def _affects_bound(add: Operation, op: Operation, low: int) -> bool:
 
 
 def order_by_totals(initial: int) -> Callable[[Sequence[Operation]], list[Operation] | None]:
-    """Return `likely_order` for a counter with that initial value."""
+    """Return a `likely_order` hint that orders a counter's operations by the totals that they reported."""
 
     def likely_order(operations: Sequence[Operation]) -> list[Operation] | None:
         adds = sorted((op for op in interruptible(operations) if op.f == "add"), key=_call_rank, reverse=True)

@@ -138,6 +138,7 @@ def _has_offset_versions(sample: Operations) -> bool:
 
 
 def _always_fits(ops: Operations) -> bool:
+    """Return True: the test for models that the operation names alone identify."""
     return True
 
 
@@ -150,6 +151,7 @@ def _fits_register(ops: Operations) -> bool:
 
 
 def _is_collection(value: object) -> bool:
+    """Return whether a frozen value is a list, a set or a map."""
     return isinstance(value, tuple | frozenset | Map)
 
 
@@ -191,6 +193,7 @@ def _fits_kv(ops: Operations) -> bool:
 
 
 def _has_owners(ops: Operations) -> bool:
+    """Return whether every lock operation has an argument, which names the owner."""
     return all(op.value is not None for op in ops)
 
 
@@ -215,10 +218,12 @@ def _is_number(value: object) -> bool:
 
 
 def _successful(ops: Operations, f: str) -> Iterator[Operation]:
+    """Iterate over the successful operations named `f`."""
     return (op for op in ops if op.f == f and op.status == "ok")
 
 
 def _results(ops: Operations, f: str) -> list[object]:
+    """Return the results of the successful operations named `f`."""
     return [op.result for op in _successful(ops, f)]
 
 

@@ -37,6 +37,7 @@ class RemovalIndex(NamedTuple):
 
     @classmethod
     def of(cls, operations: Iterable[Operation]) -> "RemovalIndex":
+        """Build the index over these removes or releases. O(n log n)."""
         latest_first = sorted(operations, key=lambda op: op.return_rank, reverse=True)
         calls = [*accumulate((op.call_rank for op in latest_first), min, initial=NEVER)]
         return cls([op.return_rank for op in reversed(latest_first)], calls[::-1])

@@ -26,6 +26,7 @@ def make_in_place_step(model: Model) -> tuple[Any, Step]:
 
 
 def _set_step(contents: set[State], operation: Operation) -> object:
+    """Apply a set operation to `contents` in place. Return `contents`, or ILLEGAL for a read that disagrees."""
     if operation.f == "add":
         contents.add(operation.value)
     elif operation.f == "remove":
@@ -36,6 +37,7 @@ def _set_step(contents: set[State], operation: Operation) -> object:
 
 
 def _queue_step(contents: deque[State], operation: Operation) -> object:
+    """Enqueue or dequeue in place. Return `contents`, or ILLEGAL if a dequeue did not return the oldest value."""
     if operation.f == "enqueue":
         contents.append(operation.value)
     elif not can_return(operation, contents.popleft() if contents else None):
@@ -44,6 +46,7 @@ def _queue_step(contents: deque[State], operation: Operation) -> object:
 
 
 def _stack_step(contents: list[State], operation: Operation) -> object:
+    """Push or pop in place. Return `contents`, or ILLEGAL if a pop did not return the newest value."""
     if operation.f == "push":
         contents.append(operation.value)
     elif not can_return(operation, contents.pop() if contents else None):
@@ -52,6 +55,7 @@ def _stack_step(contents: list[State], operation: Operation) -> object:
 
 
 def _priority_step(heap: list[tuple[Any, State]], operation: Operation) -> object:
+    """Enqueue or dequeue in place. Return `heap`, or ILLEGAL if a dequeue did not return the smallest value."""
     if operation.f == "enqueue":
         heappush(heap, (priority_key(operation.value), operation.value))
     elif not can_return(operation, heappop(heap)[1] if heap else None):
@@ -66,6 +70,7 @@ def _to_counter(state: tuple[Bag, int]) -> tuple[Counter[State], int, int]:
 
 
 def _unordered_step(state: tuple[Counter[State], int, int], operation: Operation) -> object:
+    """Step an unordered queue's (counts, size, pending removals), mutating the counts. Return it, or ILLEGAL."""
     contents, size, pending_removals = state
     if operation.f == "dequeue" and operation.status == "info":
         return (contents, size, pending_removals + 1) if pending_removals + 1 < size else (Counter(), 0, 0)

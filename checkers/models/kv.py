@@ -63,6 +63,7 @@ def kv_unsplit(initial: object = None) -> Model:
 
 
 def _initial_string(name: str, initial: object) -> State:
+    """Return the frozen initial value of each key of the model `name`; "" if `initial` is None."""
     return "" if initial is None else freeze_initial(name, initial)
 
 
@@ -136,6 +137,7 @@ def _substring_matcher(pieces: set[str]) -> Callable[[str, int], set[str]]:
 
 
 def _kv_step(string: State, operation: Operation) -> State | Illegal:
+    """Return one key's string after a get, put or append, or ILLEGAL if a get returned a different string."""
     if operation.f == "get":
         return string if operation.status != "ok" or operation.result == string else ILLEGAL
     if operation.f == "put":
@@ -163,6 +165,7 @@ def _cell_access(cell: Hashable, op: Operation) -> tuple[list[Update], list[Obse
 
 
 def _kv_unsplit_step(start: State, state: State, operation: Operation) -> State | Illegal:
+    """Apply `_kv_step` to the operation's key in a set of (key, string) pairs. An absent key holds `start`."""
     assert isinstance(state, frozenset)
     strings = dict(state)
     before = strings.get(operation.key, start)

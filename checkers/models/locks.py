@@ -39,6 +39,7 @@ def lock(initial: object = None) -> Model:
 
 
 def _lock_step(holder: State, operation: Operation) -> State | Illegal:
+    """Return the next holder (None if free); ILLEGAL for acquiring a held lock, or a release by a non-holder."""
     owner: State = owner_of(operation)
     if operation.f == "acquire":
         return owner if holder is None else ILLEGAL
@@ -46,6 +47,7 @@ def _lock_step(holder: State, operation: Operation) -> State | Illegal:
 
 
 def owner_of(operation: Operation) -> State:
+    """Return the owner that a lock operation names in its argument. Raises ModelError if it names none."""
     if operation.value is None:
         raise ModelError("the value must name the owner; the model `mutex` is for locks without owners")
     owner: State = operation.value
@@ -126,6 +128,7 @@ def _find_stale_token(operations: Sequence[Operation]) -> Anomaly | None:
 
 
 def _is_newer(op: Operation, other: Operation) -> bool:
+    """Return whether the acquire `op` got a greater fencing token than `other`."""
     return bool(op.result > other.result)
 
 
@@ -146,6 +149,7 @@ def mutex(initial: object = None) -> Model:
 
 
 def _mutex_step(held: State, operation: Operation) -> State | Illegal:
+    """Return whether the mutex is held after the operation; ILLEGAL for acquiring it held or releasing it free."""
     if operation.f == "acquire":
         return ILLEGAL if held else True
     return False if held else ILLEGAL

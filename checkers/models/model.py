@@ -231,6 +231,7 @@ RENAMED: Final = {
 
 
 def _warn_of_old_name(name: str) -> None:
+    """Emit a DeprecationWarning that gives the current name of a renamed `Model` field."""
     warn(f"`{name}` of Model is now called `{RENAMED[name]}`", DeprecationWarning, stacklevel=3)
 
 

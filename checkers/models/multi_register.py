@@ -82,6 +82,7 @@ def is_transaction(value: object) -> TypeGuard[tuple[tuple[State, ...], ...]]:
 
 
 def _is_micro_op(step: object) -> bool:
+    """Return whether `step` is [read, name], [read, name, value] or [write, name, value], in any accepted spelling."""
     if not isinstance(step, tuple) or len(step) not in (2, 3):
         return False
     spelled = _action_name(step[0])
@@ -89,10 +90,12 @@ def _is_micro_op(step: object) -> bool:
 
 
 def _action_name(name: object) -> str:
+    """Return the action of a micro-operation as a string without a leading colon."""
     return str(name).removeprefix(":")
 
 
 def _pairs(value: tuple[tuple[State, State], ...] | Mapping[State, State]) -> Sequence[tuple[State, State]]:
+    """Return a map or a list of pairs as a sequence of (register, value) pairs."""
     return [*value.items()] if isinstance(value, Mapping) else value
 
 
@@ -117,6 +120,7 @@ def parse_micro_ops(operation: Operation) -> list[MicroOp]:
 
 
 def _transaction_micro_ops(operation: Operation) -> list[MicroOp]:
+    """Return a txn's steps from its reply, or else its invocation. Raises ModelError if their writes differ."""
     reported = operation.status == "ok" and operation.result is not None
     called = _parse_transaction(operation.value, reported=False)
     if not reported:
@@ -144,13 +148,14 @@ def _parse_transaction(value: object, reported: bool) -> list[MicroOp]:
 
 
 def _step(state: State, operation: Operation) -> State | Illegal:
+    """Return the (register, value) pairs after the operation's reads and writes, or ILLEGAL if a read disagrees."""
     assert isinstance(state, frozenset)
     values = dict(state)
     return frozenset(values.items()) if apply_micro_ops(operation, values) else ILLEGAL
 
 
 def apply_micro_ops(operation: Operation, values: dict[State, State]) -> bool:
-    """Apply the operation to the registers, and return whether it is legal."""
+    """Apply the operation's writes to `values` in place, and return whether all its reads agree."""
     for writes, name, value in parse_micro_ops(operation):
         if writes:
             values[name] = value

@@ -76,6 +76,7 @@ class SubsetStep:
 
 
 def _raise_misuse(returned: str) -> NoReturn:
+    """Raise MisuseError about a bad result of the user's `steps`, which `returned` describes."""
     raise MisuseError(f"it returned {returned}; {STEPS_ADVICE}")
 
 
@@ -104,6 +105,7 @@ def _wrap_state(state: State) -> State:
 
 
 def _unwrap_state(state: State) -> State:
+    """Undo `_wrap_state`: return the user's own state."""
     return state.state if isinstance(state, _TypedState) else state
 
 

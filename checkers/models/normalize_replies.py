@@ -185,6 +185,7 @@ def refusal_detector(history: History) -> Callable[[Operation], bool]:
 
 
 def _has_boolean(value: object) -> bool:
+    """Return whether the frozen value is a boolean, or a list with a boolean as a direct element."""
     return type(value) is Boolean or (isinstance(value, tuple) and any(type(item) is Boolean for item in value))
 
 

@@ -55,6 +55,7 @@ def _make_model(
 
 
 def starts_empty(model: Model) -> bool:
+    """Return whether a queue or stack model initially holds no values."""
     return model.initial == ((frozenset(), 0) if model.datatype == "unordered-queue" else ())
 
 
@@ -92,18 +93,21 @@ def _counting_step(size: int, operation: Operation) -> State | Illegal:
 
 
 def _queue_step(values: Values, operation: Operation) -> State | Illegal:
+    """Return the FIFO queue after the operation, or ILLEGAL if a dequeue did not return the oldest value."""
     if operation.f == "enqueue":
         return (*values, operation.value)
     return values[1:] if can_return(operation, values[0] if values else None) else ILLEGAL
 
 
 def _stack_step(values: Values, operation: Operation) -> State | Illegal:
+    """Return the stack after the operation, or ILLEGAL if a pop did not return the newest value."""
     if operation.f == "push":
         return (*values, operation.value)
     return values[:-1] if can_return(operation, values[-1] if values else None) else ILLEGAL
 
 
 def _priority_step(values: Values, operation: Operation) -> State | Illegal:
+    """Return the sorted queue after the operation, or ILLEGAL if a dequeue did not return the smallest value."""
     if operation.f != "enqueue":
         return _queue_step(values, operation)
     index = bisect(values, priority_key(operation.value), key=priority_key)
@@ -147,12 +151,14 @@ def _unordered_step(state: tuple[Bag, int], operation: Operation) -> State | Ill
 
 
 def require_not_null(value: State) -> State:
+    """Return the value to be enqueued. Raises ModelError if it is null, which stands for an empty queue."""
     if value is None:
         raise ModelError("null cannot be enqueued, since it means that a queue is empty")
     return value
 
 
 def _multiplicity(bag: Bag, value: State) -> int:
+    """Return how many copies of `value` the bag holds."""
     count = 0
     while (value, count) in bag:
         count += 1

@@ -106,6 +106,7 @@ def versioned_register(initial: object = None) -> Model:
 
 
 def _cas_register_step(value: State, operation: Operation) -> State | Illegal:
+    """Return the register's value after a read, write or cas, or ILLEGAL if the outcome contradicts `value`."""
     if operation.f == "read":
         return value if operation.status != "ok" or operation.result == value else ILLEGAL
     if operation.f == "write":
@@ -139,6 +140,7 @@ def cell_access(op: Operation) -> tuple[list[Update], list[Observation]]:
 
 
 def _versioned_register_step(state: State, operation: Operation) -> State | Illegal:
+    """Step (value, version). An update increments the version; reporting any other version is ILLEGAL."""
     assert isinstance(state, tuple)
     value, version = state
     after = _cas_register_step(value, operation)
@@ -172,6 +174,7 @@ def _version_normalizer(operations: Iterable[Operation]) -> Callable[[State], St
 
 
 def _saw_version(operation: Operation) -> bool:
+    """Return whether the operation succeeded or was a cas mismatch, and reported a version."""
     return operation.version is not None and operation.status != "info" and saw_mismatch(operation)
 
 

@@ -65,6 +65,8 @@ def binding_version(operation: Operation, start: State) -> int | None:
 
 
 def _make_step(register_step: Step, start: State) -> Step:
+    """Extend `register_step` to (value, version) states. Updates raise the version; writing `start` resets it."""
+
     def step(state: tuple[State, int], operation: Operation) -> State | Illegal:
         value, version = state
         after = register_step(value, operation)

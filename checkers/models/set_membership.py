@@ -83,6 +83,7 @@ class _ElementHistory(Struct, gc=False):
 
 
 def _group_by_element(operations: Sequence[Operation], initial: frozenset[Hashable]) -> dict[Hashable, _ElementHistory]:
+    """Return each element's adds, removes, hits and misses. Of the reads of the whole set, only the last counts."""
     by_element: dict[Hashable, _ElementHistory] = {}
     for op in interruptible(operations):
         if op.f == "read" or op.status == "fail":

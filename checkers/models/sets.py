@@ -48,6 +48,7 @@ def set_model(initial: object = None) -> Model:
 
 
 def _set_step(state: State, operation: Operation) -> State | Illegal:
+    """Return the set after an add or remove. A `read` or `contains` leaves it unchanged, or is ILLEGAL."""
     assert isinstance(state, frozenset)
     if operation.f in READS:
         return state if is_legal_read(operation, state) else ILLEGAL
@@ -151,6 +152,7 @@ def _new_observations(reads: Iterable[Operation], changes: Iterable[Operation]) 
 
 
 def _as_anomaly(stale: StaleObservation) -> Anomaly:
+    """Return the anomaly for a read of an element that was never added, or was removed and not added again."""
     op, element = stale.observation.operation, stale.observation.cell
     if stale.overwritten is None:
         return Anomaly((op,), op, f", but nothing had added {format_value(element)}", (element,))
@@ -327,10 +329,12 @@ def _overtaken_anomaly(earlier: Operation, later: Operation, read: Operation) ->
 
 
 def _element_pair(op: Operation, other: Operation) -> ElementPair:
+    """Return the name of the projection onto the elements of these two operations."""
     return ElementPair(frozenset({op.value, other.value}))
 
 
 def _make_anomaly(core: Iterable[Operation], sentence: str, projection: Hashable) -> Anomaly:
+    """Return an anomaly in this projection, with `core` in call order and its last operation to return as blocked."""
     ordered = tuple(sorted(core, key=_call_rank))
     blocked = max((op for op in ordered if op.returned), key=lambda op: op.return_rank)
     return Anomaly(ordered, blocked, sentence, (projection,))

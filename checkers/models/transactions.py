@@ -27,32 +27,35 @@ class TransactionStep(NamedTuple):
 
 
 def list_append(initial: object = None) -> Model:
-    """Return transactions that read lists and append to them. No element may be appended to a key twice."""
+    """Return a model of transactions that read and append to lists. No element may be appended to a key twice."""
     _require_empty(LIST_APPEND, initial)
     return Model(LIST_APPEND, frozenset(), _list_append_step)
 
 
 def rw_register(initial: object = None) -> Model:
-    """Return transactions that read and write registers. No value may be written to a key twice."""
+    """Return a model of transactions that read and write registers. No value may be written to a key twice."""
     _require_empty(RW_REGISTER, initial)
     return Model(RW_REGISTER, frozenset(), _rw_register_step)
 
 
 def _require_empty(name: str, initial: object) -> None:
+    """Raise ModelError if an initial value is given, since the model `name` takes none."""
     if initial is not None:
         raise ModelError(f"model {name} takes no initial value; begin the history with a transaction that writes it")
 
 
 def is_transactional(model: Model) -> bool:
+    """Return whether the model is list-append or rw-register, judging by its step function."""
     return model.step in (_list_append_step, _rw_register_step)
 
 
 def has_isolation_levels(model: Model) -> bool:
+    """Return whether isolation levels can be checked: the model is transactional and starts empty."""
     return is_transactional(model) and not model.initial
 
 
 def built_in_name(model: Model) -> str:
-    """Return which of the two models it is, even if a user has given it another name."""
+    """Return "list-append" or "rw-register" for a transactional model, even if a user has renamed it."""
     return LIST_APPEND if model.step is _list_append_step else RW_REGISTER
 
 
@@ -96,6 +99,7 @@ def recorded_steps(operation: Operation) -> object:
 
 
 def _action(step: object) -> str | None:
+    """Return the canonical action of a transaction step, or None if the step is malformed."""
     if not isinstance(step, tuple | list) or len(step) not in (2, 3):
         return None
     return _ACTIONS.get(str(step[0]).removeprefix(":"))
@@ -122,10 +126,12 @@ def parse_steps(steps: object, are_lists: bool) -> list[TransactionStep]:
 
 
 def _strip_read_results(steps: Iterable[TransactionStep]) -> list[object]:
+    """Return the steps with each read reduced to (action, key), so that invocation and reply can be compared."""
     return [step[:2] if step.action == "r" else step for step in steps]
 
 
 def _normalize_list_read(read: TransactionStep) -> TransactionStep:
+    """Return the read with a null result as the empty list. Raises ModelError for a result that is not a list."""
     if read.value is None:
         return read._replace(value=())
     if read.value is not UNSET and not isinstance(read.value, tuple):
@@ -136,10 +142,12 @@ def _normalize_list_read(read: TransactionStep) -> TransactionStep:
 
 
 def _list_append_step(state: Store, operation: Operation) -> Store | Illegal:
+    """Return the store after a transaction of appends and list reads, or ILLEGAL if a read disagrees."""
     return _execute_steps(state, parse_transaction(operation, are_lists=True), ())
 
 
 def _rw_register_step(state: Store, operation: Operation) -> Store | Illegal:
+    """Return the store after a transaction of register reads and writes, or ILLEGAL if a read disagrees."""
     return _execute_steps(state, parse_transaction(operation, are_lists=False), None)
 
 

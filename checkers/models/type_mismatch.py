@@ -114,6 +114,7 @@ class ReplySurvey:
 
     @cached_property
     def evidence(self) -> _Evidence:
+        """The history's written values, insertions and well-typed replies, used to judge mistyped replies."""
         evidence = _Evidence(well_typed=defaultdict(set))
         for operation in self._history:
             for value in _written_values(operation, self.datatype):
@@ -158,10 +159,12 @@ class ReplyTypes:
                 yield MistypedReply(operation, value, problem, self._is_corrupt(operation, field, value))
 
     def _wrong_values(self, operation: Operation) -> Iterator[tuple[Field, object]]:
+        """Yield (field, value) for each value in the operation's reply that has the wrong type."""
         for field, values in _typed_fields(operation, self._survey.datatype):
             yield from ((field, value) for value in values if self._is_wrong(field, value))
 
     def _is_wrong(self, field: Field, value: object) -> bool:
+        """Return whether the value's type is not the field's or, if the field has none, that of no written value."""
         name = type_of(value)
         if field.types:
             return name not in field.types
@@ -170,6 +173,7 @@ class ReplyTypes:
         return bool(self._survey.evidence.written)
 
     def _describe_problem(self, field: Field, value: object) -> str:
+        """Return a clause that contrasts the value's type with the type that the model expects or that was written."""
         if field.types:
             expected = "true or false" if field.f in ("contains", "acquire") else field.types[0]
             return f"{format_value(value)} is {type_of(value)}, where model {self._model.name} has {expected}"
@@ -287,10 +291,12 @@ def _datatype(model: Model) -> str:
 
 
 def _as_string(value: object) -> str:
+    """Return the value as text, decoding bytes, so that values of different types can be matched."""
     return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
 def _is_missing(f: str, value: object) -> bool:
+    """Return whether the value means "no value" for operation `f`: null, or "" for a key-value operation."""
     return value is None or (value == "" and f in ("get", "put", "append"))
 
 

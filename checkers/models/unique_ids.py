@@ -39,6 +39,7 @@ def _observes(operation: Operation) -> bool:
 
 
 def _find_duplicate_id(operations: Sequence[Operation]) -> Anomaly | None:
+    """Return an anomaly with the first two operations that returned the same identifier, or None."""
     first: dict[Hashable, Operation] = {}
     for op in interruptible(sorted((op for op in operations if op.returned), key=lambda op: op.return_rank)):
         other = first.setdefault(op.result, op)

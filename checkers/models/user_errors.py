@@ -81,12 +81,14 @@ def suggest_hashable(value: object) -> str:
 
 
 def _has_hash(value: object) -> bool:
+    """Return whether the value is `Hashable`, including the elements of a tuple, without computing a hash."""
     if not isinstance(value, Hashable):
         return False
     return all(map(_has_hash, value)) if isinstance(value, tuple) else True
 
 
 def _is_bool(value: object) -> bool:
+    """Return whether the value is a Python or numpy boolean."""
     cls = type(value)
     return cls is bool or (cls.__module__ == "numpy" and cls.__name__.startswith("bool"))
 
@@ -109,6 +111,7 @@ def _can_be_state(initial: object, pair: object) -> bool:
 
 
 def _short_repr(value: object) -> str:
+    """Return the value's `repr`, cut to 80 characters."""
     text = repr(value)
     return text if len(text) <= 80 else f"{text[:77]}..."
 

@@ -66,6 +66,7 @@ class Elections:
             self._check_completeness(leader, max(earlier_commits, key=lambda commit: commit.index))
 
     def _check_majority(self, leader: Leader) -> None:
+        """Report a violation unless a majority of the voters voted for the leader in its term."""
         votes = self._votes.get(leader.term, {})
         voters = {voter for voter, (candidate, _) in votes.items() if candidate == leader.node.name}
         if not self._cluster.is_majority(voters, leader):
@@ -101,6 +102,7 @@ class Elections:
         return True
 
     def leader(self, term: int) -> Leader | None:
+        """Return the leader elected in `term`, or None if no election has been seen."""
         return self._leaders.get(term)
 
     def election_place(self, term: int) -> int:

@@ -80,6 +80,7 @@ class FirstSeenTable:
             self._first_index = until
 
     def _grow(self, position: int) -> None:
+        """Extend the columns with zeros past `position`. Raises TraceError if that would skip too many entries."""
         missing = position + 1 - len(self._columns[0])
         if missing > _MAX_INDEX_GAP:
             raise TraceError(

@@ -44,6 +44,7 @@ class Rules:
         }
 
     def _on_snapshot_save(self, node: NodeState, record: Record) -> None:
+        """Check a saved snapshot, and its voters if the record lists them."""
         self._state_machines.snapshot(node, record)
         if record.config:
             self._replication.check_voters(node, record)
@@ -63,14 +64,16 @@ class Rules:
                 handler(node, record)
 
     def finish(self) -> None:
-        """Make the checks that need all records."""
+        """Run the checks that have to wait until all records are read."""
         self._elections.finish()
 
     def _on_commit(self, node: NodeState, record: Record) -> None:
+        """Check a `commit` record against the replication rules, and record its commit index."""
         self._replication.commit(node, record)
         self._record_commit(record)
 
     def _record_commit(self, record: Record) -> None:
+        """Check a commit against later leaders, and pass the highest of each term to the state machines."""
         if self._elections.record_commit(record):
             self._state_machines.record_commit(record)
 
@@ -111,6 +114,7 @@ class Rules:
         return node
 
     def _check_durable_state(self, node: NodeState, record: Record) -> None:
+        """Report a restarted node that has lost its durable vote, term or log entries."""
         term, candidate, place = node.durable_vote
         if record.term < term or (record.term == term and record.vote != candidate):
             self._cluster.report(

@@ -108,6 +108,7 @@ class StateMachines:
             self._report_refusal(record.index, record.place, self._applied.place(record.index))
 
     def _report_refusal(self, index: int, refused: int, applied: int) -> None:
+        """Report that entry `index` was both refused and applied, given the places of the two records."""
         self._cluster.report(Finding.REFUSED_BUT_APPLIED, (refused, applied), entry=index)
 
     def read(self, node: NodeState, record: Record) -> None:

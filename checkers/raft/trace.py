@@ -120,6 +120,7 @@ class Traces:
             )
 
     def _read(self, number: int) -> Iterator[Batch]:
+        """Yield node `number`'s records in batches, with places and non-decreasing times. Raises TraceError."""
         node, step, place, time_ns = self.nodes[number], len(self.nodes), number, 0
         time_fields: tuple[str, ...] = ()
         try:
@@ -175,6 +176,7 @@ class Traces:
 
 
 def _require_fields(record: Record, fields: Iterable[str], node: str, line: int) -> None:
+    """Raise TraceError, naming the node and the line, if the record lacks any of the fields."""
     for field in fields:
         if getattr(record, field) in (None, _ABSENT):
             raise TraceError(f"the {record.kind} record in line {line} of the trace of {node} lacks `{field}`")

@@ -42,6 +42,7 @@ class TraceGaps:
         self._shows_votes = self._lacks_hash = self._lacks_state_hash = False
 
     def observe(self, batch: Batch) -> None:
+        """Note which record kinds, optional fields and node names occur in the batch, to detect gaps later."""
         self._kinds |= {record.kind for record in batch}
         self._shows_votes = self._shows_votes or any(record.vote is not None for record in batch)
         for record in batch:
@@ -98,8 +99,10 @@ class TraceGaps:
         return 0 < len(self._named[field]) == len(self._names_without_trace(self._named[field]))
 
     def _names_without_trace(self, names: Collection[str]) -> list[str]:
+        """Return, sorted, the names of nodes that have no trace. A suffix after "/" is ignored."""
         return sorted(name for name in names if name.partition("/")[0] not in self._traced)
 
     def _missing_kinds(self) -> list[str]:
+        """Return the expected record kinds that no trace contains. `persist` counts as `save`."""
         seen = self._kinds | {"save"} if "persist" in self._kinds else self._kinds
         return [kind for kind in _EXPECTED_KINDS if kind not in seen]

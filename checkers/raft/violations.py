@@ -243,6 +243,7 @@ class Finding(Enum):
 
     @property
     def property(self) -> Property:
+        """The Raft property that this finding violates."""
         return self.value[0]
 
     def rule(self, facts: Mapping[str, object]) -> str:
@@ -251,11 +252,12 @@ class Finding(Enum):
         return self.value[1].format_map({"names": "and " * (len(names) - 1) if names else "nobody "})
 
     def sentence(self, facts: Mapping[str, object]) -> str:
-        """Return the sentence with these facts."""
+        """Return the finding's message, with `facts` filled into its template."""
         return self.value[2].format_map({**facts, "names": " and ".join(_names(facts)) or "nobody"})
 
 
 def _names(facts: Mapping[str, object]) -> Sequence[str]:
+    """Return the node names under `names` in a finding's facts; empty if there are none."""
     names = facts.get("names", ())
     assert isinstance(names, Sequence), names
     return names

@@ -46,6 +46,7 @@ def _list_sections(anomaly: IsolationAnomaly) -> list[tuple[str, Sequence[Depend
 
 
 def _draw_transaction(anomaly: IsolationAnomaly, name: str, top: int) -> Iterator[str]:
+    """Yield the SVG box at height `top` for the transaction called `name`, with its steps and origin if known."""
     yield f'<rect class="transaction" x="{_LEFT}" y="{top}" width="{WIDTH - _LEFT - 8}" height="{_BOX_HEIGHT}" rx="6"/>'
     yield _draw_text(_LEFT + 12, top + 29, name, "name")
     if (transaction := next((txn for txn in anomaly.window if txn.name == name), None)) is not None:
@@ -70,5 +71,6 @@ def _draw_dependencies(cycle: Sequence[Dependency], top: int, is_complete: bool)
 
 
 def _draw_text(x: int, y: int, text: str, css_class: str = "") -> str:
+    """Return an SVG text element, with the text escaped and shortened to one line."""
     content = escape(shorten(text, _CHARACTERS_PER_LINE, placeholder=" ..."))
     return f'<text class="{css_class}" x="{x}" y="{y}">{content}</text>'

@@ -109,4 +109,5 @@ def _draw_arrow(start: tuple[float, float], end: tuple[float, float], number: in
 
 
 def _draw_text(x: float, y: float, text: str, css_class: str = "", anchor: str = "start") -> str:
+    """Return an SVG text element at (x, y), with the text escaped."""
     return f'<text class="{css_class}" x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}">{escape(text)}</text>'

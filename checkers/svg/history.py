@@ -93,6 +93,7 @@ def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[i
 
 
 def _draw_bar(bar: _Bar, is_blocked: bool) -> Iterator[str]:
+    """Yield the SVG elements of one operation: its bar, its label above and its time interval below."""
     top = ROW_HEIGHT * bar.line + 26
     css_class = "blocked" if is_blocked else "bar" if bar.operation.return_rank is not None else "open"
     start = min(bar.left, WIDTH - RIGHT - CHARACTER_WIDTH * len(bar.text))
@@ -126,6 +127,7 @@ def _find_linearization_points(bars: Sequence[_Bar], example: Counterexample) ->
 
 
 def _draw_linearization_points(points: Sequence[tuple[float, float]], example: Counterexample) -> Iterator[str]:
+    """Yield a numbered SVG circle for each point, with the state after that step as its tooltip."""
     for number, ((x, y), step) in enumerate(zip(points, example.order, strict=True), 1):
         yield f"<g><title>leaves {escape(step.leaves)}</title>"
         yield f'<circle class="point" cx="{x:.0f}" cy="{y:.0f}" r="9"/>'

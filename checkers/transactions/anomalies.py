@@ -70,6 +70,7 @@ class ProofBuilder:
             )
 
     def explain_cycle(self, cycle: Cycle, is_shortest: bool = True) -> IsolationAnomaly:
+        """Return the anomaly that a dependency cycle proves, with its name, the levels it rules out, and its edges."""
         edges = [self._explain_edge(link) for link in cycle]
         anomaly = self._build_anomaly(
             levels.classify_cycle(cycle) + _time_suffix(cycle),
@@ -112,6 +113,7 @@ class ProofBuilder:
     def _build_anomaly(
         self, name: str, common_name: str, sentence: str, forbidding: Iterable[Level], involved: Iterable[int]
     ) -> IsolationAnomaly:
+        """Return an anomaly that rules out the `forbidding` levels, showing up to MAX_ROWS `involved` transactions."""
         steps = {index: self._transactions.steps(index) for index in sorted([*dict.fromkeys(involved)][:MAX_ROWS])}
         title = name.replace("lost-update", "G-single")
         common_name = common_name if title == name else "lost update"
@@ -202,6 +204,7 @@ class ProofBuilder:
     # -- edges
 
     def _explain_edge(self, link: Link) -> Dependency:
+        """Return the edge with a sentence that justifies it. Raises AssertionError if the history disagrees."""
         before, after = _transaction_name(link.before), _transaction_name(link.after)
         first, second = self._transactions.operation(link.before), self._transactions.operation(link.after)
         key, holds = None, first.return_rank < second.call_rank
@@ -251,6 +254,7 @@ class ProofBuilder:
         return read in steps[: steps.index(write)], f"{why}, having read the same"
 
     def _describe_assumptions(self, cycle: Cycle) -> str:
+        """Return the write orders that the cycle's edges assume, joined by "and"; "" if there are none."""
         return one_line(
             " and ".join(
                 dict.fromkeys(self._describe_write_order(link.assumed_order) for link in cycle if link.assumed_order)
@@ -258,12 +262,14 @@ class ProofBuilder:
         )
 
     def _describe_write_order(self, pair: WriteOrder) -> str:
+        """Return a clause that says that one transaction wrote to a key before another did."""
         earlier, later = (_transaction_name(self._transactions.owner(write)) for write in pair)
         return f"{earlier} {self._write_verb} to {_format_step_key(self._transactions.step(pair[0]))} before {later}"
 
     # -- steps
 
     def _get_read_values(self, read: int) -> Sequence[Any]:
+        """Return the elements of the list that step `read` returned, or a register's value as a 1-tuple."""
         value = self._transactions.step(read).value
         return tuple(value) if self._are_lists else (value,)
 
@@ -276,10 +282,12 @@ class ProofBuilder:
         return self._position_cache[read]
 
     def _describe_write(self, write: int) -> str:
+        """Return a clause that names the transaction of step `write` and the value that it wrote or appended."""
         writer = _transaction_name(self._transactions.owner(write))
         return f"{writer} {self._write_verb} {format_value(self._transactions.step(write).value)}"
 
     def _describe_read(self, read: int, around: int | None = None) -> str:
+        """Return a clause such as "T2 read key 1 = [3, 4]". A long list is shown only `around` that position."""
         step = self._transactions.step(read)
         reader = _transaction_name(self._transactions.owner(read))
         return f"{reader} read {_format_step_key(step)} = {_format_step_value(step, self._are_lists, around)}"
@@ -324,6 +332,7 @@ def _serialize_transactions(
 
 
 def _format_steps(steps: Sequence[TransactionStep], are_lists: bool, status: Status) -> str:
+    """Format up to _MAX_STEPS steps on one line, noting if the transaction failed or got no answer."""
     texts = [
         f"{step.action} {format_key(step.key)} {_format_step_value(step, are_lists)}" for step in steps[:_MAX_STEPS]
     ]
@@ -345,10 +354,12 @@ def _format_step_value(step: TransactionStep, are_lists: bool, around: int | Non
 
 
 def _transaction_name(transaction: int) -> str:
+    """Return the display name of a transaction: "T1" for index 0."""
     return f"T{transaction + 1}"
 
 
 def _format_step_key(step: TransactionStep) -> str:
+    """Format the step's key for a sentence; an integer key is preceded by "key"."""
     return f"key {step.key}" if type(step.key) is int else format_key(step.key)
 
 
@@ -359,6 +370,7 @@ def _time_suffix(links: Iterable[Link]) -> str:
 
 
 def _summarize_cycle(cycle: Sequence[Dependency]) -> str:
+    """Return one sentence with the reasons for all edges or, for a long cycle, only its length and start."""
     if len(cycle) > _MAX_EDGES_PER_SENTENCE:
         return (
             f"each of {len(cycle)} transactions would have to come before the next, from {cycle[0].before} back to it"

@@ -112,6 +112,7 @@ class _LevelChecker:
             self._decide(level)
 
     def _is_undecided(self, level: Level) -> bool:
+        """Return whether no witness proves the level, and no anomaly rules it out."""
         holds = any(stronger.implies(level) for stronger in self._witnesses)
         return not holds and not any(level.name in anomaly.rules_out for anomaly in self._anomalies)
 

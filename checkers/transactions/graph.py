@@ -60,6 +60,7 @@ class LevelGraph:
         return links[first:] + links[:first]
 
     def _path_to_links(self, path: Path) -> Iterator[Link]:
+        """Yield a `Link` for each dependency or time edge of the path. A graph edge's target is left as NONE."""
         dependencies, key = self.transactions.dependencies, self.transactions.table.key
         for index, edge in enumerate(path):
             if isinstance(edge, Link):

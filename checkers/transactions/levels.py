@@ -37,10 +37,12 @@ class Level(NamedTuple):
     snapshots: bool = False
 
     def implies(self, other: "Level") -> bool:
+        """Return whether every history that satisfies this level also satisfies `other`."""
         allows_more = self.snapshots and not other.snapshots and other.last_kind == RW
         return self.last_kind >= other.last_kind and self.time >= other.time and not allows_more
 
     def forbids(self, cycle: Cycle) -> bool:
+        """Return whether a history with this dependency cycle violates the level."""
         if self.snapshots and _has_adjacent_rw(cycle) and not _is_lost_update(cycle):
             return False
         return all(link.kind <= max(self.last_kind, self.time) for link in cycle)
@@ -96,6 +98,7 @@ def common_name(cycle: Cycle) -> str:
 
 
 def _has_adjacent_rw(cycle: Cycle) -> bool:
+    """Return whether the cycle has two consecutive rw edges, counting the last and the first as consecutive."""
     return any(link.kind == cycle[index - 1].kind == RW for index, link in enumerate(cycle))
 
 

@@ -63,6 +63,7 @@ class Transactions:
         self.dependencies = self._infer_dependencies()
 
     def _infer_dependencies(self) -> Dependencies:
+        """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
         backend, table, versions = self.backend, self.table, self.versions
         edges = Dependencies(*(backend.filled(_EDGES_PER_STEP * len(table.key), 0) for _ in Dependencies._fields))
         first_reader = backend.filled(table.keys, NONE)
@@ -91,6 +92,7 @@ class Transactions:
         return int(self.table.transaction[step])
 
     def operation(self, transaction: int) -> Operation:
+        """Return the history's operation for a transaction index."""
         return self.history.operations[transaction]
 
     def steps(self, transaction: int) -> list[TransactionStep]:
@@ -100,6 +102,7 @@ class Transactions:
         return self._steps[transaction]
 
     def step(self, step: int) -> TransactionStep:
+        """Return the recorded step for a step number, which counts across all transactions."""
         transaction = self.owner(step)
         return self.steps(transaction)[int(step - self.table.first_step[transaction])]
 

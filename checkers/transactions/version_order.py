@@ -111,9 +111,11 @@ class VersionOrderSearch:
         return None
 
     def _snapshot_node(self, step: int) -> int:
+        """Return the graph node at which the step's transaction takes its snapshot."""
         return self._width * self._transaction[step] + 1
 
     def _commit_node(self, step: int) -> int:
+        """Return the graph node at which the step's transaction commits."""
         return self._width * (self._transaction[step] + 1) - 1
 
     def _is_in_order(self, pair: WriteOrder) -> bool:
@@ -126,6 +128,7 @@ class VersionOrderSearch:
         )
 
     def _implied_edges(self, pair: WriteOrder) -> Iterator[_Edge]:
+        """Yield the edges that this order of two writes implies: ww between them, and rw from the first's readers."""
         (earlier, later), owner, key = pair, self._transaction, self._key[pair[0]]
         yield (
             self._commit_node(earlier),
@@ -226,6 +229,7 @@ class VersionOrderSearch:
         self._moved.update(transaction for transaction in transactions if transaction + 1 < len(self._first_step))
 
     def _spend(self, steps: int) -> None:
+        """Charge steps to the meter. Raises BudgetExceededError if the budget runs out."""
         if not self._meter.spend(steps):
             raise BudgetExceededError(f"{self._meter.exhausted} in the search for an order of the writes")
 

@@ -78,7 +78,7 @@ def run_packet_queue(number: int, traffic: Traffic, seed: int, counts_file: Path
 
 
 def resident_kilobytes(pid: int | str) -> int:
-    """Return the resident memory of a process."""
+    """Return the resident memory of a process, in kilobytes."""
     for line in Path(f"/proc/{pid}/status").read_text(encoding="utf-8").splitlines():
         if line.startswith("VmRSS:"):
             return int(line.split()[1])
@@ -86,7 +86,7 @@ def resident_kilobytes(pid: int | str) -> int:
 
 
 def _write_counts(path: Path, counts: dict[str, int]) -> None:
-    """Replace the file atomically."""
+    """Atomically replace the file with the counts as JSON."""
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(counts), encoding="ascii")
     temporary.replace(path)

@@ -25,6 +25,7 @@ def read_cpu_quota(root: Path = ROOT) -> CpuQuota | None:
 
 
 def _read_cpu_stat(group: Path) -> dict[str, int]:
+    """Return the counters in a control group's cpu.stat, by name."""
     words = _read_text(group / "cpu.stat").split()
     return dict(zip(words[::2], map(int, words[1::2]), strict=True))
 

@@ -57,6 +57,7 @@ class Filters:
 
     @cached_property
     def has_ipv6(self) -> bool:
+        """Return whether ip6tables works here, by trying rules on a scratch chain."""
         return self.supports_rules(discovery_rules(self.chain("try")), _IPV6)
 
     def install(self, kind: str, rules: Sequence[str], at_ns: int | None = None, ipv6: Sequence[str] = ()) -> None:
@@ -74,6 +75,7 @@ class Filters:
             _remove_chain(_IPV6, chain)
 
     def _install(self, program: str, chain: str, rules: Sequence[str], at_ns: int | None = None) -> None:
+        """Use `program` to replace the chain's rules at `at_ns`, exempt the control port, and link it from INPUT."""
         jump = [] if _has_chain(program, chain) else [f"-I INPUT 1 -j {chain}"]
         control = [f"-A {chain} -p tcp --{end}port {self._control_port} -j RETURN" for end in ("d", "s")]
         exemptions = control if self._control_port else []
@@ -123,6 +125,7 @@ class Filters:
 
 
 def _dump_rules(program: str) -> str:
+    """Return the filter table with its packet counters, as printed by `<program>-save`."""
     return _run_command([f"{program}-save", "-c", "-t", "filter"])
 
 
@@ -131,6 +134,7 @@ def _has_chain(program: str, chain: str) -> bool:
 
 
 def _remove_chain(program: str, chain: str) -> bool:
+    """Unlink the chain from INPUT and delete it. Return whether it existed."""
     if existed := _has_chain(program, chain):
         _commit_rules(program, [f"-D INPUT -j {chain}", f"-F {chain}", f"-X {chain}"])
     return existed

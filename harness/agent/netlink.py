@@ -110,6 +110,7 @@ class QueueSocket:
             raise
 
     def _enlarge_receive_buffer(self) -> None:
+        """Request a large receive buffer, beyond the system's limit if the process has the privilege."""
         try:
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
         except PermissionError:  # root only in a private user namespace, where net.core.rmem_max is the limit
@@ -220,16 +221,17 @@ def receive_dump(kernel: socket.socket) -> Iterator[bytes]:
 
 
 def _queue_message(kind: int, flags: int, number: int, *attributes: bytes) -> bytes:
+    """Return a netlink message addressed to netfilter queue `number`."""
     return encode_message(kind, flags, _NFGENMSG.pack(socket.AF_UNSPEC, 0, number), *attributes)
 
 
 def encode_message(kind: int, flags: int, *body: bytes) -> bytes:
-    """Return a message of any netlink protocol."""
+    """Return a netlink message of any protocol: a header with this type and these flags, then the payload."""
     return b"".join((_NLMSGHDR.pack(_NLMSGHDR.size + sum(map(len, body)), kind, flags, 0, 0), *body))
 
 
 def encode_attribute(kind: int, value: bytes) -> bytes:
-    """Return an attribute, padded."""
+    """Return a netlink attribute with this type and value, padded for alignment."""
     length = _NLATTR.size + len(value)
     return _NLATTR.pack(length, kind) + value + bytes(-length % 4)
 

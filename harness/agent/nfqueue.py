@@ -82,6 +82,7 @@ class PacketQueue:
         self._thread.join(_CLOSE_TIMEOUT_S)
 
     def _run(self) -> None:
+        """Receive packets and release those that are due until `close`, then release the rest and close the sockets."""
         try:
             while not self._wait():
                 self._receive()

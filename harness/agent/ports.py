@@ -100,6 +100,7 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
 
 
 def _descriptor_targets(pid: int) -> Iterator[str]:
+    """Yield what each open file descriptor of the process links to, such as `socket:[inode]`."""
     folder = f"/proc/{pid}/fd"
     for name in os.listdir(folder):
         try:
@@ -109,6 +110,7 @@ def _descriptor_targets(pid: int) -> Iterator[str]:
 
 
 def _describe_listener(state: ProcessState) -> Listener:
+    """Return a `Listener` with the process's pid, command name, age, and whether it is stopped."""
     try:
         name = Path(f"/proc/{state.pid}/comm").read_text(encoding="utf-8", errors="replace").strip()
     except OSError:

@@ -55,7 +55,7 @@ class Probe:
 
 
 def _bind_ipv6_socket(port: int) -> socket.socket | None:
-    """Return None if the kernel has no IPv6, or if another node on this machine has the port."""
+    """Return an IPv6 socket bound to the port; None without IPv6, or if another node on this machine has the port."""
     with suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, True)
         sock.setblocking(False)

@@ -34,6 +34,7 @@ class ProcessState(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
+        """Whether the process is neither a zombie nor dead. A stopped process is alive."""
         return self.code not in "ZX"
 
 
@@ -136,6 +137,7 @@ class Process:
         self._write_pid_file(child.pid)
 
     def _write_pid_file(self, pid: int) -> None:
+        """Atomically write the pid and the process's start time, which guards against pid reuse."""
         state = read_process_state(pid)
         temporary = self.pid_file.with_suffix(".new")
         temporary.write_text(f"{pid} {state.started if state else 0}\n", encoding="ascii")

@@ -138,10 +138,12 @@ class NodeTree(NodeProcess):
 
 
 def _read_statuses(path: Path) -> list[tuple[int, int]]:
+    """Return the (pid, exit status) pairs in the file, one per line; [] if it is missing."""
     return [(int(pid), int(status)) for pid, status in map(str.split, _read_lines(path))]
 
 
 def _read_lines(path: Path) -> list[str]:
+    """Return the lines of an ASCII file; [] if it is missing."""
     try:
         return path.read_text(encoding="ascii").splitlines()
     except FileNotFoundError:

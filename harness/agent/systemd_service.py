@@ -86,9 +86,11 @@ class SystemdService(NodeProcess):
         return [(pid, status if code == _CLD_EXITED else -status)] if code else []
 
     def _read_property(self, name: str) -> str:
+        """Return a property of the unit, as printed by `systemctl show`."""
         return self._systemctl("show", f"--property={name}", "--value")
 
     def _systemctl(self, verb: str, *options: str) -> str:
+        """Run `systemctl <verb>` on the unit and return its output. Raises `ProcessError` on failure or timeout."""
         command = ["systemctl", verb, *options, self._unit]
         try:
             result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)

@@ -36,6 +36,7 @@ class TraceFollower:
             time.sleep(_POLL_S)
 
     def _read_new_lines(self) -> list[bytes]:
+        """Return the whole lines appended since the last call, up to _MAX_BACKLOG_BYTES; [] on the first call."""
         try:
             size = os.stat(self._path).st_size
         except FileNotFoundError:

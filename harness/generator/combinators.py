@@ -41,8 +41,11 @@ Step = tuple[Answer, "Generator"]
 class Generator(Protocol):
     """See the module's documentation."""
 
-    def next(self, context: Context) -> Step | None: ...
-    def update(self, context: Context, event: Event) -> Generator: ...
+    def next(self, context: Context) -> Step | None:
+        """Return an invocation, `Later` or PENDING, with the generator to use afterwards; None if exhausted."""
+
+    def update(self, context: Context, event: Event) -> Generator:
+        """Return the generator to use after this invocation or completion."""
 
 
 Generators = tuple[Generator, ...]
@@ -52,6 +55,7 @@ class _Stateless(Struct, frozen=True):
     """A generator that does not depend on events."""
 
     def update(self: Generator, context: Context, event: Event) -> Generator:
+        """Ignore the event, and return this generator."""
         return self
 
 
@@ -126,7 +130,7 @@ class Synchronize(_Stateless, frozen=True):
 
 
 def phases(*generators: Generator) -> Generator:
-    """Return the generators in turn. All threads finish one phase before any begins the next (Jepsen `phases`)."""
+    """Return a generator that runs these in turn, with all threads finishing each first (Jepsen `phases`)."""
     return Sequential(tuple(Synchronize(generator) for generator in generators))
 
 
@@ -223,6 +227,7 @@ def _update_owner(generators: Generators, context: Context, event: Event, owners
 
 
 def _earlier_wait(first: Waiting, second: Waiting) -> Waiting:
+    """Return the wait that ends sooner. Any `Later` is preferred to PENDING."""
     if first is PENDING or (second is not PENDING and second.time_ns < first.time_ns):
         return second
     return first
@@ -358,12 +363,12 @@ class OnThreads(Struct, frozen=True):
 
 
 def clients(generator: Generator) -> Generator:
-    """Return the generator on the client workers only (Jepsen `clients`)."""
+    """Return a generator that runs `generator` on the client threads only (Jepsen `clients`)."""
     return OnThreads("clients", lambda thread: thread != NEMESIS, generator)
 
 
 def nemesis(generator: Generator) -> Generator:
-    """Return the generator on the nemesis only (Jepsen `nemesis`)."""
+    """Return a generator that runs `generator` on the nemesis thread only (Jepsen `nemesis`)."""
     return OnThreads(NEMESIS, lambda thread: thread == NEMESIS, generator)
 
 
@@ -443,6 +448,7 @@ class PerKey(Struct, frozen=True):
         return result[0], PerKey(self.group_size, self.make, self.groups, result[1], next(keys))
 
     def _assign_groups(self, threads: Threads) -> PerKey:
+        """Return a copy with the threads split into groups of `group_size`, each with the generator of its own key."""
         starts = range(0, len(threads), self.group_size)
         groups = tuple(threads[start : start + self.group_size] for start in starts)
         generators = tuple(self.make(key) for key in range(len(groups)))

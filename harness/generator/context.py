@@ -63,7 +63,7 @@ class Context(Struct, frozen=True):
 
     @property
     def free(self) -> Threads:
-        """The threads that can be used now."""
+        """The threads of this context that have no operation in progress."""
         busy = self.busy
         return tuple([thread for thread in self.threads if thread not in busy])
 

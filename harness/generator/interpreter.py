@@ -104,6 +104,7 @@ class Interpreter:
         self._generator = self._generator.update(self._context(event.time), event)
 
     def _context(self, now_ns: int) -> Context:
+        """Return the `Context` that the generator sees at time `now_ns`."""
         return Context(
             now_ns,
             self._workers,
@@ -117,6 +118,7 @@ class Interpreter:
 
 
 def _build_completion_event(invocation: Event, completion: Completion, index: int, now_ns: int) -> Event:
+    """Return the event that completes `invocation`. It repeats the invocation's value if the completion has none."""
     return Event(
         index=index,
         time=now_ns,

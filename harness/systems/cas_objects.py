@@ -50,6 +50,7 @@ async def execute_with_cas(call: Call, operation: str, *arguments: object) -> ob
 
 
 def _without_version(reply: object) -> object:
+    """Return the value inside a `Versioned` reply, and any other reply unchanged."""
     return reply.value if isinstance(reply, Versioned) else reply
 
 
@@ -71,6 +72,7 @@ def _is_number(value: object) -> bool:
 
 
 def _is_lock(value: object) -> bool:
+    """Return whether the value is a valid lock state: [holder or None, fencing token]."""
     match value:
         case [None | str(), token]:
             return _is_number(token)
@@ -78,6 +80,7 @@ def _is_lock(value: object) -> bool:
 
 
 def _is_bank(value: object) -> bool:
+    """Return whether the value is a valid bank state: a map whose values are all numbers."""
     return isinstance(value, Mapping) and all(map(_is_number, value.values()))
 
 
@@ -87,32 +90,37 @@ def append_element(values: object, value: object) -> list[object]:
 
 
 def _enqueue(values: object, value: object) -> tuple[object, None]:
+    """Return (the queue with `value` appended, None as the result)."""
     return append_element(values, value), None
 
 
 def _dequeue(values: object) -> tuple[object, object]:
+    """Return (the remaining queue, its first value or None). A corrupt queue is returned as both."""
     if not values:
         return values, None
     return (values[1:], values[0]) if isinstance(values, list | tuple) else (values, values)
 
 
 def _generate(last: object) -> tuple[object, object]:
+    """Return the identifier after `last`, as both the new state and the result."""
     identifier = _require_valid(last, 0, _is_number) + 1
     return identifier, identifier
 
 
 def _acquire(state: object, owner: str) -> tuple[object, object]:
-    """Acquire a lock whose state is its holder and its latest fencing token. The lock has no lease."""
+    """Return (new state, result) of acquiring a lock without a lease, whose state is [holder, latest fencing token]."""
     holder, token = _require_valid(state, (None, 0), _is_lock)
     return (state, False) if holder is not None else ([owner, token + 1], token + 1)
 
 
 def _release(state: object, owner: str) -> tuple[object, object]:
+    """Return (the freed lock, True) if `owner` holds it, and otherwise (the unchanged state, False)."""
     holder, token = _require_valid(state, (None, 0), _is_lock)
     return ([None, token], True) if holder == owner else (state, False)
 
 
 def _transfer(balances: object, source: str, target: str, amount: int) -> tuple[object, None]:
+    """Return (the balances with `amount` moved from `source` to `target`, None). Overdrafts are allowed."""
     updated = dict(_require_valid(balances, {}, _is_bank))
     updated[source] = updated.get(source, 0) - amount
     updated[target] = updated.get(target, 0) + amount

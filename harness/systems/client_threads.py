@@ -57,6 +57,7 @@ class ClientThread:
         self._calls.put(None)
 
     def _run(self) -> None:
+        """Run queued calls in order until `end`, storing each result or exception in its future."""
         while (task := self._calls.get()) is not None:
             call, future = task
             if not future.set_running_or_notify_cancel():
@@ -100,6 +101,7 @@ class ClientLoop:
                 self._loop.call_soon_threadsafe(self._loop.stop)
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Run the event loop until `end`, restarting it after any exception, and then close it."""
         while not self._has_ended:
             with suppress(BaseException):  # such as SystemExit, raised by a background task of a library
                 loop.run_forever()
@@ -108,6 +110,7 @@ class ClientLoop:
 
 
 async def _await_safely(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN401 - whatever the client returns
+    """Await `call()` and return its result, converting exceptions such as `SystemExit` to ordinary ones."""
     try:
         return await call()
     except (Exception, asyncio.CancelledError):
@@ -177,6 +180,7 @@ class ClientLoops:
         """Whether each client has a loop of its own."""
 
     def loop_for_new_client(self) -> ClientLoop:
+        """Return a new event loop if clients are kept apart, and otherwise the shared one."""
         return ClientLoop() if self.are_apart else self._shared
 
     def record_call(self, method: str, coroutine: TimedCoroutine, timed_out: bool) -> None:
@@ -219,6 +223,7 @@ class ClientLoops:
         future.add_done_callback(lambda _: self.end(loop))
 
     def end(self, loop: ClientLoop) -> None:
+        """Stop a client's event loop, unless it is the shared one."""
         if loop is not self._shared:
             loop.end()
 

@@ -116,6 +116,7 @@ class Cluster(msgspec.Struct, frozen=True):
         return None
 
     async def _check_health(self) -> str | None:
+        """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
         return self.system.problem(self.environment.nodes, await self.statuses())
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:

@@ -76,12 +76,15 @@ class EtcdClient:
         self._guards_reads = guards_reads
 
     def read(self, key: object) -> Versioned:
+        """Return the key's value and version; null at version 0 if it was never written."""
         return self.post("kv/range", _Range, key=json.encode(key), serializable=self._serializable).register
 
     def write(self, key: object, value: object) -> Versioned | Mismatch:
+        """Write the value unconditionally, and return it with its new version."""
         return self._update(key, value)
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
+        """Write `new` if the key holds `old` (None: unwritten). Return the new register, or a `Mismatch`."""
         unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
 

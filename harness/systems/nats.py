@@ -95,6 +95,7 @@ def _monitoring_port(node: NodeLocation) -> int:
 
 
 async def _connect(node: NodeLocation) -> Connection:
+    """Open a connection to one node, with a timeout of one second and no reconnection."""
     import nats
 
     async def ignore(error: Exception) -> None:
@@ -105,6 +106,7 @@ async def _connect(node: NodeLocation) -> Connection:
 
 
 async def _create_bucket(nodes: Sequence[NodeLocation], *, direct: bool) -> None:
+    """Create the key-value bucket with a replica on every node. `direct` enables direct gets."""
     from nats.js.api import KeyValueConfig
 
     connection = await _connect(nodes[0])
@@ -125,12 +127,14 @@ class NatsClient:
         self._jetstream: JetStreamContext | None = None
 
     async def read(self, key: object) -> object:
+        """Return the key's decoded value, or None if it was never written."""
         return decode_stored((await self._find(key))[0])
 
     async def write(self, key: object, value: object) -> None:
         await (await self._bucket()).put(str(key), json.encode(value))
 
     async def cas(self, key: object, old: object, new: object) -> Mismatch | bool:
+        """Return True once `old` is replaced, or a `Mismatch`. Raises `Definite` after too many conflicts."""
         from nats.js.errors import KeyWrongLastSequenceError
 
         bucket = await self._bucket()

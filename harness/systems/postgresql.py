@@ -109,15 +109,18 @@ class PostgresClient:
         self._level_of_reads = "repeatable read" if is_refused else self._level
 
     def read(self, key: object) -> Versioned:
+        """Return the key's value and version; null at version 0 if it has no row."""
         rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_sql_literal(key)}")
         return Versioned(decode_stored(rows[0][0]), int(rows[0][1])) if rows else Versioned(None, 0)
 
     def write(self, key: object, value: object) -> Versioned:
+        """Insert or update the key's row, and return the value with its new version."""
         insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(value)}) ON CONFLICT (key)"
         update = "DO UPDATE SET value = excluded.value, version = registers.version + 1 RETURNING version"
         return Versioned(value, int(self._writes.query(f"{insert} {update}")[0][0]))
 
     def cas(self, key: object, old: object, new: object) -> Versioned | bool:
+        """Write `new` if the key holds `old` (None: no row). Return it with its version, or False on a mismatch."""
         statement = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(new)}) ON CONFLICT DO NOTHING"
         if old is not None:
             update = f"UPDATE registers SET value = {_sql_literal(new)}, version = version + 1"
@@ -126,6 +129,7 @@ class PostgresClient:
         return Versioned(new, int(rows[0][0])) if rows else False
 
     def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
+        """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it."""
         only_reads = all(action == "r" for action, _, _ in steps)
         session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
         try:

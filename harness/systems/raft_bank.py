@@ -23,6 +23,7 @@ class RaftBank:
         self._names: list[str] = []
 
     async def transfer(self, source: str, target: str, amount: int) -> None:
+        """Move the amount atomically, opening accounts as needed. Raises `Definite` after too many conflicts."""
         changes = {source: -amount, target: amount} if source != target else {source: 0}
         for _ in range(MAX_CAS_ATTEMPTS):
             names, balances = await self._read([*changes])
@@ -37,6 +38,7 @@ class RaftBank:
         raise Definite(CONTENDED)
 
     async def balances(self) -> dict[str, int | None]:
+        """Return an atomic snapshot of all balances. Raises `Definite` if the account list keeps changing."""
         for _ in range(MAX_CAS_ATTEMPTS):
             names, balances = await self._read(self._names)
             self._names = names or []
@@ -53,4 +55,5 @@ class RaftBank:
 
 
 def _account_key(account: str) -> str:
+    """Return the key under which an account's balance is stored."""
     return f"account/{account}"

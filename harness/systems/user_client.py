@@ -74,6 +74,7 @@ class UserClient:
         self._client = client
 
     async def call(self, operation: str, *arguments: object) -> object:
+        """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`."""
         if not self.is_open:
             self.close()
             await self.open()
@@ -125,6 +126,7 @@ class UserClient:
             self._loops.record_call(operation, steps, timed_out)
 
     def close(self) -> None:
+        """Call the user's `close` if there is one, release the event loop, and reset the client for reopening."""
         if (close := getattr(self._client, "close", None)) is not None:
             self._loops.close(close, self._thread, self._loop)
         else:
@@ -171,6 +173,7 @@ def _describe_error(error: Exception) -> str:
 
 
 def _safe_str(error: BaseException) -> str:
+    """Return `str(error)`, or a placeholder if that raises."""
     try:
         return str(error)
     except Exception:  # noqa: BLE001 - a bug in the user's exception class

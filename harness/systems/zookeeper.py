@@ -95,6 +95,7 @@ def _query_server(node: NodeLocation) -> tuple[str, int]:
 
 
 def _is_leader(node: NodeLocation) -> bool:
+    """Return whether the server reports that it is the leader; False if it cannot be reached."""
     try:
         return _query_server(node)[0] == "leader"
     except OSError:
@@ -113,6 +114,7 @@ class ZooKeeperClient:
         self._syncs = syncs
 
     def read(self, key: object) -> Versioned:
+        """Return the key's decoded value and its version."""
         raw, version = self._get(key)
         return Versioned(decode_stored(raw), version)
 
@@ -124,11 +126,13 @@ class ZooKeeperClient:
         return (znode[0] or b"", znode[1].version + 1) if znode else (b"null", 0)
 
     def write(self, key: object, value: object) -> Versioned:
+        """Set or create the key's znode, retrying until one succeeds. Return the value with its new version."""
         while (written := self._replace(key, value, -1) or self._create(key, value)) is None:
             pass  # another client has just created it
         return written
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
+        """Return `new` with its version, or a `Mismatch`. Raises `Definite` after too many conflicts."""
         for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
             raw, version = self._get(key)
             if raw != json.encode(old):
@@ -138,12 +142,12 @@ class ZooKeeperClient:
         raise Definite(cas_objects.CONTENDED)
 
     def _create(self, key: object, value: object) -> Versioned | None:
-        """Return the new register, or None if it exists already."""
+        """Create the key's znode, and return the value with its version; None if the znode exists already."""
         path = _wait_for_result(self._client.create_async(_path(key), json.encode(value)))
         return Versioned(value, 1) if path else None
 
     def _replace(self, key: object, value: object, version: int) -> Versioned | None:
-        """Return the new value, or None if the znode does not exist or has another version; -1 stands for any."""
+        """Set the znode if it has this version (-1: any). Return the value with its new version; otherwise None."""
         stat = _wait_for_result(self._client.set_async(_path(key), json.encode(value), version))
         return Versioned(value, stat.version + 1) if stat else None
 
@@ -153,6 +157,7 @@ class ZooKeeperClient:
 
 
 def _path(key: object) -> str:
+    """Return the path of the znode that stores the key."""
     return f"/register-{key}"
 
 

@@ -41,6 +41,7 @@ def define_case(
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:
+    """Validate and convert the user's operations to `ScheduledOperation` objects. Raises `UsageError`."""
     try:
         # Round-trip through JSON, so that values have the same types as in a replay from the artefact.
         return msgspec.json.decode(msgspec.json.encode(list(operations)), type=Operations)
@@ -49,6 +50,7 @@ def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, obj
 
 
 def _parse_schedule(schedule: Iterable[FaultWindow | Mapping[str, object]]) -> Schedule:
+    """Validate and convert the user's fault windows to `FaultWindow` objects. Raises `UsageError`."""
     try:
         return msgspec.convert([msgspec.to_builtins(window) for window in schedule], tuple[FaultWindow, ...])
     except msgspec.ValidationError as error:

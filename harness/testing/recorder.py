@@ -96,6 +96,7 @@ class Recorder:
         return _wrap_function(self, function, function.__name__)
 
     def _copy_events(self) -> list[Event]:
+        """Return a copy of the events recorded so far, taken under the lock."""
         with self._lock:
             return self._events.copy()
 
@@ -125,6 +126,7 @@ class Recorder:
                 self._free_processes.add(int(invocation.process))
 
     def _acquire_process(self) -> int:
+        """Take a free process number, preferably the one that this context used last, or else allocate a new one."""
         if not self._free_processes:
             self._process_count += 1
             return self._process_count - 1
@@ -134,6 +136,7 @@ class Recorder:
         return process
 
     def _append(self, type_: EventType, process: Any, f: str, value: object, key: Key, **reply: Any) -> Event:  # noqa: ANN401
+        """Append an event with the next index and the current time, and return it."""
         time_ns = time.monotonic_ns() - self._start_ns
         event = Event(
             index=len(self._events), time=time_ns, type=type_, process=process, f=f, key=key, value=value, **reply
@@ -168,6 +171,7 @@ class RecordedCall:
             self._record_reply()
 
     def _record_reply(self) -> None:
+        """Record the completion for `result`: `fail` for a `Mismatch` or an update that returned False, else `ok`."""
         result = self.result
         reported_version = result.version if isinstance(result, Versioned | Mismatch) else None
         version = UNSET if reported_version is None else reported_version

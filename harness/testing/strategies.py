@@ -63,6 +63,7 @@ def schedules(
 
 @st.composite
 def _draw_schedule(draw: st.DrawFn, windows: st.SearchStrategy[list[FaultWindow]]) -> tuple[FaultWindow, ...]:
+    """Draw fault windows, and return them in time order without those that overlap an earlier one of their kind."""
     return one_at_a_time(draw(windows))
 
 
@@ -88,6 +89,7 @@ def _list_requests(fault: type[Fault]) -> list[tuple[str, Mapping[str, object]]]
 
 
 def _list_supported_choices(fault: type[Fault], words: Mapping[str, int]) -> Sequence[str]:
+    """Return those of a fault's options, `words`, for which the simulator has the required capability."""
     return [
         word for word in words if fault.capability_by_kind.get(word, fault.capability) in SimEnvironment.capabilities
     ]
@@ -145,6 +147,7 @@ class _Step:
 
 
 def _step_lists(processes: int, max_operations: int, values: int, cas: bool) -> st.SearchStrategy[list[_Step]]:
+    """Return a strategy for lists of up to 3 * `max_operations` steps, from which `_HistoryBuilder` makes a history."""
     numbers = st.integers(1, values)
     names = st.sampled_from(["read", "write", *(["cas"] if cas else [])])
     lost = st.integers(0, 9).map(lambda number: number == 9)
@@ -200,11 +203,13 @@ class _HistoryBuilder:
         return Operation(f="read", process=number, result=self.register, call_time=time, return_time=time + 1)
 
     def _invoke(self, step: _Step, time: int) -> None:
+        """Start the step's operation as the pending call of its process."""
         value = {"read": None, "write": step.value, "cas": (step.value, step.other)}[step.f]
         number = step.process + self.processes * self.retired[step.process]
         self.pending[step.process] = _Call(step.f, value, number, time)
 
     def _take_effect(self, call: _Call, step: _Step) -> None:
+        """Apply a pending call to the register and store its outcome, which is drawn if `arbitrary_results` is set."""
         call.done, call.observed = True, step.other if self.arbitrary_results else self.register
         if call.f == "write":
             self.register = call.value

@@ -73,4 +73,5 @@ class Lock(ObjectWorkload):
 
 
 def _owner(thread: Thread) -> str:
+    """Return the owner name under which a thread acquires locks, such as "client 3"."""
     return f"client {thread}"

@@ -44,6 +44,7 @@ class RandomOperations(Struct, frozen=True):
 
     @staticmethod
     def _should_read(context: Context, thread: Thread, readers: int) -> bool:
+        """Return whether the thread is among the first `readers` (at most about half); random if that is 0."""
         if not readers:
             return context.random.random() < 1 / 2
         return context.threads.index(thread) < min(readers, (len(context.threads) + 1) // 2)

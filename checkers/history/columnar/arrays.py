@@ -31,6 +31,7 @@ def _numpy_for_size(size: int) -> ModuleType | None:
 
 
 def _from_numpy(values: Any, typecode: str = "q") -> "Integers":  # noqa: ANN401  (an array of numpy)
+    """Copy a numpy array into an `array.array` with this typecode."""
     return array(typecode, values.astype(typecode, copy=False).tobytes())
 
 
@@ -87,6 +88,7 @@ class Groups(NamedTuple):
     bounds: Sequence[int]
 
     def between(self, first: int, end: int) -> "Integers":
+        """Return the concatenated elements of groups `first` to `end` (exclusive)."""
         return self.column[self.bounds[first] : self.bounds[end]]
 
 
@@ -122,4 +124,5 @@ def group_by_key(key: "Integers", events: "Integers", keys: int) -> tuple[Groups
 
 
 def _concatenate(groups: "Sequence[Integers]") -> Groups:
+    """Join the arrays into one column in which each is a group."""
     return Groups(array("q", b"".join(groups)), [*accumulate(map(len, groups), initial=0)])

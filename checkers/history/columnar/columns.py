@@ -79,7 +79,7 @@ class Columns:
 
     @property
     def has_kinds(self) -> bool:
-        """Whether the kinds have been determined."""
+        """Whether the operations have already been grouped into kinds (see `kind_key`)."""
         return "kinds" in self.__dict__
 
     @property
@@ -117,6 +117,7 @@ class Columns:
         return Columns(operations, [self.keys[number] for number in keys], key, events, kinds)
 
     def _kinds_at(self, indexes: Sequence[int]) -> "Kinds":
+        """Return the kinds of only the operations at these indexes, renumbered from 0."""
         kinds, kind = _renumber(self.kind, indexes)
         return Kinds(
             names=[self.names[number] for number in kinds],
@@ -131,6 +132,7 @@ class Columns:
         return Columns(operations, self.keys, key, events, kinds)
 
     def _kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
+        """Return the kinds of a prefix's operations. Those pending at its end count as indeterminate."""
         numbers = {name: number for number, name in enumerate(interruptible(self.names))}
         kinds, kind = [*self.kinds], self.kind[: len(operations)]
         for index in interruptible(pending_indexes(events, len(operations))):
@@ -150,7 +152,7 @@ class Kinds(NamedTuple):
 
     @classmethod
     def of(cls, operations: Iterable[Operation]) -> "Kinds":
-        """Return the kinds of these operations. O(n)."""
+        """Group the operations into kinds, within which no model can tell them apart. O(n)."""
         numbers: dict[object, int] = {}
         kinds: list[Operation] = []
         kind = array("q")

@@ -140,6 +140,7 @@ class Recording:
     def _add_values(
         self, lines: Sequence[int], events: Sequence[Event], types: Sequence[str], processes: Sequence[object]
     ) -> None:
+        """Append the codes of the events' values to the `value` column. `info` and nemesis events get null."""
         values = [event.value for event in events]
         if "info" in types or NEMESIS in processes:  # values that are never used, and may be anything
             known = zip(values, types, processes, strict=True)
@@ -147,6 +148,7 @@ class Recording:
         self.value.extend(self._encode_values("value", lines, values))
 
     def _encode_values(self, name: str, lines: Sequence[int], values: Sequence[object]) -> "Integers":
+        """Return the codes of the values. Raises HistoryError, naming the field `name` and the line, for a bad one."""
         try:
             return self.table.codes(values)
         except NotAValueError:
@@ -158,6 +160,7 @@ class Recording:
             raise
 
     def _add_keys(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        """Append the events' key numbers. The first non-null key creates the column, padded for `before` events."""
         keys = [event.key for event in events]
         if self.key is None:
             if set(map(type, keys)) <= {NoneType}:
@@ -174,6 +177,7 @@ class Recording:
             self.key.extend([self._key_number(key, line) for key, line in zip(keys, lines, strict=True)])
 
     def _key_number(self, key: Key, line: int) -> int:
+        """Return the number of a key, assigning the next one if it is new. Raises HistoryError for an invalid key."""
         try:
             frozen: Any = key if type(key) in PLAIN else self.table.freeze_value(key)
         except NotAValueError as error:
@@ -184,6 +188,7 @@ class Recording:
         return number
 
     def _add_indexes(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+        """Append the events' indexes. No column is stored as long as each index is its line number minus 1."""
         indexes = [event.index for event in events]
         if not set(map(type, indexes)) <= INTEGER_TYPES:
             if not INDEX_TYPES.issuperset(map(type, indexes)):
@@ -202,6 +207,7 @@ class Recording:
             raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
 
     def _track_index_order(self, indexes: Sequence[int]) -> None:
+        """Update whether all events so far have an index, and whether the indexes are strictly ascending."""
         if self.by_index and min(indexes, default=0) < 0:
             self.by_index = False
         if self.by_index and self._ascending and indexes:
@@ -209,6 +215,7 @@ class Recording:
             self._newest_index = indexes[-1]
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
+        """Parse and append the events' times, switching to a column of floats once a time has a fraction."""
         times = [event.time for event in events]
         if self._fractional_times is None and set(map(type, times)) <= INTEGER_TYPES:
             try:
@@ -270,6 +277,7 @@ class Recording:
         return array(typecode, [missing]) * before if column is None else column
 
     def _columns(self) -> "dict[str, Integers]":
+        """Return the per-event columns that exist, by attribute name."""
         names = ("line", "code", "process", "time", "value", "key", "index", "version", "error", "actual", "replied")
         return {name: column for name in names if (column := getattr(self, name)) is not None}
 
@@ -314,6 +322,7 @@ class Recording:
                 raise HistoryError(f"{where}: {f} did not complete, and only completions say what was written")
 
     def _sort_by_index(self) -> None:
+        """Sort the events in place by their `index` field. Raises HistoryError for a duplicate index."""
         assert self.index is not None, "line numbers ascend"
         index = self.index
         order = array("q", sorted(range(len(self)), key=index.__getitem__))
@@ -332,10 +341,12 @@ class Recording:
         return other
 
     def _permute(self, order: Sequence[int]) -> None:
+        """Reorder all columns in place, so that the new event i is the old event `order[i]`."""
         for name, column in self._columns().items():
             setattr(self, name, array(column.typecode, [column[position] for position in interruptible(order)]))
 
     def _pair_events(self) -> Pairs:
+        """Match each client invocation with the next completion of its process. Raises HistoryError on a mismatch."""
         calls, ends, events = array("i"), array("i"), array("q")
         nemesis = self.processes.get(NEMESIS, MISSING)
         pending_of = [MISSING] * len(self.processes)
@@ -367,10 +378,12 @@ class Recording:
         return Pairs(calls, ends, events)
 
     def _check_time_limit(self, number: int) -> None:
+        """Raise BudgetExceededError if time is up. `number`, the count of events paired so far, is for the message."""
         if not self._meter.read_clock():
             raise BudgetExceededError(f"{self._meter.exhausted} after {number:,} of {len(self):,} events were paired")
 
     def _raise_still_pending(self, number: int, invocation: int) -> NoReturn:
+        """Raise HistoryError because event `number` is a call by a process whose earlier `invocation` is still open."""
         line, process = self.line[number], self.process_of(number)
         raise HistoryError(
             f"{self.source}:{line}: process {process} invokes {self.f_of(number)} while its {self.f_of(invocation)} of "
@@ -393,20 +406,21 @@ class Recording:
         raise HistoryError(f"{where} {keys}; a completion repeats key")
 
     def f_of(self, number: int) -> str:
-        """Return the operation name of an event."""
+        """Return the operation name of the event at position `number`."""
         name: str = [*self.names][self.code[number] >> TYPE_BITS]
         return name
 
     def process_of(self, number: int) -> int | str:
-        """Return the process of an event."""
+        """Return the process of the event at position `number`."""
         process: int | str = [*self.processes][self.process[number]]
         return process
 
     def key_of(self, number: int) -> Key:
-        """Return the key of an event."""
+        """Return the key of the event at position `number`."""
         return None if self.key is None else self.key_values[self.key[number]]
 
     def is_chronological(self) -> bool:
+        """Return whether the times of the events never decrease."""
         return all(map(le, self.time, islice(self.time, 1, None)))
 
     def describe_disorder(self) -> str:

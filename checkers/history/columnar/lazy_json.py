@@ -44,6 +44,7 @@ class LazyJsonTable(ValueTable):
         return self.codes([value])[0] if type(value) is Raw else super().code(value)
 
     def _encode(self, value: object) -> bytes:
+        """Validate the value and return it as JSON. Raises NotAValueError."""
         self.freeze_value(value)  # rejects NaN
         return json.dumps(value).encode()
 

@@ -45,6 +45,7 @@ class _Outline(Struct, gc=False):
 
     @property
     def echoed(self) -> bool:
+        """Whether the non-null result equals the argument, and was not explicitly recorded as a reply."""
         return self.result is not None and self.result == self.value and not self.replied
 
 
@@ -228,10 +229,12 @@ class _Selection(RecordedOperations):
 
     @cached_property
     def calls(self) -> "Integers":  # type: ignore[override]
+        """The event number of each selected operation's invocation."""
         return gather(self._whole.calls, self._indexes)
 
     @cached_property
     def ends(self) -> "Integers":  # type: ignore[override]
+        """The event number of each selected operation's completion, or MISSING."""
         return gather(self._whole.ends, self._indexes)
 
     @cached_property

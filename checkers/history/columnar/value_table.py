@@ -72,6 +72,7 @@ class ValueTable:
         return exact_key(value) in self._numbers
 
     def _intern(self, key: object, value: object) -> Code:
+        """Return the code of the value stored under `key`, first adding `value` if the key is new."""
         number = self._numbers.setdefault(key, len(self.interned))
         if number == len(self.interned):
             self.interned.append(value)

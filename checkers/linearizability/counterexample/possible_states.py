@@ -60,6 +60,7 @@ class _StateEnumerator:
         }
 
     def _is_relevant(self, index: int) -> bool:
+        """Return whether the operation at `index` can affect the verdict and is not the blocked one."""
         return index != self._blocked and self._model.is_relevant(self._operations[index])
 
     def enumerate_states(self) -> list[State]:
@@ -114,6 +115,7 @@ class _StateEnumerator:
         return linearized.union(legal) if legal else linearized
 
     def _step(self, state: State, operation: Operation) -> State | Illegal:
+        """Charge one step to the meter and apply the model. Raises _LimitExceededError if the budget is spent."""
         if not self._meter.spend():
             raise _LimitExceededError
         return self._model.step(state, operation)
@@ -160,6 +162,7 @@ class _StateEnumerator:
 
 
 def _returns(operation: Operation) -> bool:
+    """Return whether the operation has a return event, that is, is not indeterminate."""
     return operation.return_rank != NEVER
 
 

@@ -175,12 +175,15 @@ def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
 
 
 def _format_old_value(cas: Operation) -> str:
+    """Format the value that a cas expected."""
     return format_value(cas_argument(cas)[0])
 
 
 def _format_new_value(operation: Operation) -> str:
+    """Format the value that the register holds right after the operation."""
     return format_value(value_after(operation))
 
 
 def _is_cas(operation: Operation) -> bool:
+    """Return whether the operation is a cas that writes if it takes effect, as opposed to a failed one."""
     return operation.f == "cas" and is_update(operation)

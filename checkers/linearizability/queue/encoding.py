@@ -63,4 +63,5 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
 
 
 def _sort_by_priority(values: set[Any]) -> list[State]:
+    """Return the values in the order in which a priority queue removes them, smallest first."""
     return sorted(values, key=None if {*map(type, values)} in ({int}, {str}) else priority_key)

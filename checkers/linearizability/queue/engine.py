@@ -102,6 +102,7 @@ class _PrefixSweeper:
         return None
 
     def _new_array(self, value: int = 0) -> Integers:
+        """Return a backend array filled with `value`, with one element per operation and one extra."""
         return self._backend.filled(len(self._operations) + 1, value)
 
     def _read_list(self, items: Integers) -> list[int]:
@@ -133,6 +134,7 @@ class _PrefixSweeper:
         return self._run_kernel(queue_kernel.sweep_queue, self._end, queue)
 
     def _build_witness(self) -> Decision:
+        """Return the positive decision whose order is the linearization that the last sweep built."""
         order = self._new_array()
         order = order[self._backend.compile_inline(k.write_order)(self._arrays, order) :]
         if self._discipline == k.FIFO:
@@ -195,6 +197,7 @@ class _PrefixSweeper:
 
 
 def _reject(core: Sequence[int], sentence: str, blocked: int) -> Decision:
+    """Return the queue engine's negative decision, with `core` as its final counterexample."""
     return Decision(
         Answer.NOT_LINEARIZABLE, QUEUE_ENGINE, core=core, sentence=sentence, blocked=blocked, core_is_final=True
     )

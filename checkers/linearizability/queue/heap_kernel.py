@@ -7,6 +7,7 @@ NUMBER = (1 << KEY_SHIFT) - 1
 
 
 def heap_push(heap: Integers, key: int, number: int) -> None:
+    """Insert `number` with priority `key` into a binary min-heap whose element 0 is its size."""
     heap[0] += 1
     item, node = key << KEY_SHIFT | number, heap[0]
     while node > 1 and heap[node >> 1] > item:

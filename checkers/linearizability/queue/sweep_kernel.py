@@ -151,7 +151,7 @@ def remove_leftover(sweep: Sweep) -> None:
 
 
 def is_stuck(sweep: Sweep, removal: int) -> bool:
-    """Return whether a returning removal has not been linearized, or cannot pay for what it used on credit."""
+    """Return whether a returning removal is not linearized, or owes more indeterminate removals than exist."""
     sweep.scalars[USED] += sweep.owed[removal]
     return bool(sweep.previous[removal] == NONE or sweep.scalars[USED] > sweep.scalars[CALLED])
 

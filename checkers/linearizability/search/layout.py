@@ -61,7 +61,7 @@ class Layout:
 
     @property
     def bytes(self) -> int:
-        """Bytes used, which increase when the memory grows."""
+        """The bytes that the search's arrays currently take."""
         return self._memory.words * self.backend.word_bytes
 
     def skip_key(self) -> None:
@@ -83,12 +83,14 @@ class Layout:
 
     @property
     def _grown_sizes(self) -> Sizes:
+        """The sizes after `grow`: enough slots for all pending operations, or else twice the capacity."""
         if self.scalars.max_pending > self._sizes.slots:
             return self._sizes._replace(slots=self.scalars.max_pending)
         return self._sizes._replace(capacity=2 * self._sizes.capacity)
 
     @property
     def bytes_when_grown(self) -> int:
+        """The bytes that the search's arrays would take after `grow`."""
         return count_words(self._grown_sizes) * self.backend.word_bytes
 
     def grow(self) -> None:

@@ -217,7 +217,7 @@ def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[O
 
 
 def _encode_set(initial: frozenset[State], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a set with a bit for each op."""
+    """Encode a set with a bit for each element."""
     known = initial | {op.value for op in kinds if op.f != "read"}
     if len(known) > MAX_SET_ELEMENTS:
         return None

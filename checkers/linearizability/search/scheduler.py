@@ -98,13 +98,13 @@ class FrontierSearch:
 
     def decide_key(self, key_index: int, meter: Meter) -> Decision:
         """Return the decision for a key. Keys are numbered by size, the smallest first."""
-        while key_index not in self._decisions and key_index >= self._key:
-            if self._key in self._decisions:
+        while key_index not in self._decisions and key_index >= self._current_key:
+            if self._current_key in self._decisions:
                 self.layout.skip_key()
                 self._outside_decision = None
             decision = self.decide(meter)
             if decision is self._outside_decision or decision.answer is not Answer.LINEARIZABLE:
-                self._decisions[self._key] = decision
+                self._decisions[self._current_key] = decision
         return self._decisions[key_index] if key_index in self._decisions else self._build_witness(key_index)
 
     def decide(self, meter: Meter) -> Decision:
@@ -124,7 +124,7 @@ class FrontierSearch:
     def _run_passes(self, meter: Meter) -> Answer:
         """Alternate passes and prechecks until one of them gives the result of `answer`."""
         key, turn, unsatisfiable_turn = (
-            self._key,
+            self._current_key,
             0,
             0 if len(self.columns.events) >= EARLY_PRECHECK_MIN_EVENTS else RULES_TURN,
         )
@@ -144,8 +144,8 @@ class FrontierSearch:
                 return self._accept_outside_decision(key)
             if status == k.FINISHED:
                 return Answer.LINEARIZABLE
-            if self._key != key:
-                key, turn = self._key, 0
+            if self._current_key != key:
+                key, turn = self._current_key, 0
             if not has_budget:
                 self._answers[key] = Answer.OUT_OF_BUDGET
             elif status == k.NO_SURVIVOR and not self.layout.scalars.was_trimmed:
@@ -155,7 +155,8 @@ class FrontierSearch:
             turn += 1
 
     @property
-    def _key(self) -> int:
+    def _current_key(self) -> int:
+        """The number of the key that the kernel is searching."""
         return self.layout.scalars.key
 
     def _accept_outside_decision(self, key: int) -> Answer:
@@ -223,6 +224,7 @@ class FrontierSearch:
     def _reject(
         self, blocked: int, core: tuple[int, ...] = (), sentence: str = "", states: tuple[State, ...] = ()
     ) -> Decision:
+        """Return a negative decision, marked as exhaustive, in which operation `blocked` cannot be placed."""
         return Decision(
             Answer.NOT_LINEARIZABLE,
             self.name,
@@ -243,10 +245,10 @@ class FrontierSearch:
         first = steps = layout.scalars.steps
         has_budget = True
         while has_budget:
-            before, left, key = steps, meter.steps_left, self._key
+            before, left, key = steps, meter.steps_left, self._current_key
             status = layout.run(min(STEPS_BETWEEN_PAUSES, STEPS_BETWEEN_PAUSES if left is None else left))
             steps = layout.scalars.steps
-            first = first if key == self._key else steps
+            first = first if key == self._current_key else steps
             has_budget = meter.spend(steps - before) and meter.read_clock()
             if status in FINAL_STATUSES or (status == k.PAUSED and steps > layout.scalars.pass_limit):
                 break
@@ -257,7 +259,7 @@ class FrontierSearch:
             if (
                 has_budget
                 and steps - first > STEPS_UNTIL_RULES + layout.scalars.event
-                and self._try_precheck(self._key, RULES_TURN)
+                and self._try_precheck(self._current_key, RULES_TURN)
             ):
                 break
         meter.bytes -= layout.bytes + layout.state_bytes
@@ -318,7 +320,7 @@ class FrontierSearch:
 
 
 def _grow_within_budget(grow: Callable[[], None], old: int, new: int, meter: Meter) -> bool:
-    """Move from `old` bytes to `new` ones if the budget has room for both, and return whether it has."""
+    """Call `grow` if the memory budget can hold both the `old` and the `new` bytes. Return whether it can."""
     has_budget = meter.spend(0, new)
     if has_budget:
         grow()

@@ -38,7 +38,7 @@ class TransitionTable:
         return len(self.cells)
 
     def put(self, cells: Mapping[int, int]) -> None:
-        """Add new cells. `words` is replaced if the table has to grow."""
+        """Add new transitions to the hash table. `words` is replaced if the table has to grow."""
         self.cells.update(cells)
         size = len(self.words)
         while len(self.cells) * 4 > size:
@@ -86,7 +86,7 @@ class StateTable:
 
     @property
     def words(self) -> Integers:
-        """The table as the search reads it."""
+        """The array of the transition hash table, as the kernels read it."""
         return self.table.words
 
     def state(self, number: int) -> State:

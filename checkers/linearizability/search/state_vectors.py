@@ -60,6 +60,7 @@ class VectorStates:
 
     @property
     def words(self) -> Integers:
+        """The array that stores all state vectors, as the kernels read it."""
         return self.pool.words
 
     def state(self, number: int) -> State:

@@ -19,16 +19,20 @@ class VectorPool:
 
     @property
     def bytes(self) -> int:
+        """The size of the pool's array in bytes."""
         return len(self.words) * self._backend.word_bytes
 
     @property
     def is_full(self) -> bool:
+        """Whether the pool must grow before another vector can be added."""
         return not vector_set.has_space(self.words)
 
     def grow(self) -> None:
+        """Double the pool's array, and rehash all vectors into it."""
         self._resize(2 * len(self.words))
 
     def get_vector(self, offset: int) -> list[int]:
+        """Return the words of the vector stored at `offset`, as a list."""
         return self._backend.to_list(self.words[offset : offset + self.words[offset + LENGTH]])
 
     def _resize(self, size: int) -> None:

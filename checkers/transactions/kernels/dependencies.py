@@ -216,6 +216,7 @@ def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
 
 
 def append_dependency(dependencies: Dependencies, count: int, before: int, after: int, kind: int) -> int:
+    """Store a dependency at index `count`, and return the new count."""
     dependencies.before[count], dependencies.after[count], dependencies.kind[count] = before, after, kind
     return count + 1
 

@@ -109,6 +109,7 @@ class FlatMemory(Memory):
         self.scalars.slots, self.scalars.capacity = sizes.slots, sizes.capacity
 
     def _create_flat_array(self, sizes: Sizes) -> None:
+        """Replace the memory by one zeroed array for a search of these sizes, and point `scalars` into it."""
         self._sizes, self.words = sizes, count_words(sizes)
         self._flat = np.zeros(self.words, dtype=np.int64)
         self.scalars = flat_memory.view_scalars(self._flat)

@@ -164,6 +164,7 @@ def find_earliest_equivalent(dfs: DfsArrays, operation: int) -> int:
 
 
 def hash_operation(operation: int) -> int:
+    """Return a pseudo-random hash of an operation's number."""
     return mix_bits(mix_bits(operation + 1))
 
 

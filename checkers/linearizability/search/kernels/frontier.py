@@ -77,7 +77,7 @@ def advance_pass(search: Search) -> int:
 
 
 def process_call(search: Search, operation: int) -> int:
-    """Give a called operation a slot, and discharge it in every configuration that already agrees with it."""
+    """Give a called operation a slot, discharge it in each configuration that agrees with it, and return the status."""
     scalars, kind = search.scalars, search.kind[operation]
     flag = search.flags[kind]
     if flag == OBSERVER:
@@ -235,7 +235,7 @@ def is_first_equivalent(search: Search, row: int, slot: int) -> bool:
 
 
 def linearize_operation(search: Search, config: int, kind: int, slot: int) -> int:
-    """Add the configuration that follows from the pending operation in `slot`, or from crash class `~slot`."""
+    """Add the configuration that follows the operation in `slot`, or in crash class `~slot`. Return the status."""
     scalars = search.scalars
     scalars.steps += 1
     before = search.state[config]

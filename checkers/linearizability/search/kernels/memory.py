@@ -72,7 +72,7 @@ class Memory:
         return per_key.search_keys(search)
 
     def resize(self, sizes: Sizes) -> None:
-        """Move to longer arrays."""
+        """Enlarge the search's arrays to these sizes, keeping their contents."""
         old = {name: self.array(name) for name in GROUP_AND_ROW}
         self._allocate(sizes)
         for name, array in old.items():

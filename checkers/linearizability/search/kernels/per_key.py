@@ -111,7 +111,7 @@ def search_keys(search: Search) -> int:
 
 
 def begin_key(search: Search) -> int:
-    """Prepare a key for its first pass."""
+    """Prepare the current key for its first pass, and return the status of the search."""
     scalars = search.scalars
     if scalars.has_string_states:
         if not build_trie(search):

@@ -15,7 +15,7 @@ LOW_BITS = (1 << 62) - 1
 
 
 def mix_bits(number: int) -> int:
-    """Return a hash. Only low bits count, so that Python and machine integers agree."""
+    """Return a hash of an integer. Only low bits count, so that Python and machine integers agree."""
     number = number * 0x2545F4914F6CDD1D & LOW_BITS
     return number ^ number >> 29
 
@@ -35,7 +35,7 @@ def has_space(pool: Integers) -> bool:
 
 
 def intern_draft(pool: Integers) -> int:
-    """Return the vector that equals the draft, which is kept if it is new. Return 0 if there is no space for that."""
+    """Return the offset of the stored vector equal to the draft, storing it if it is new; 0 if there is no space."""
     draft: int = pool[DRAFT]
     length, head = pool[draft + LENGTH], find_vector_bucket(pool, draft)
     other: int = pool[head]
