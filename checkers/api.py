@@ -123,9 +123,9 @@ def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", al
     """Check a history that has been validated against its wrapped model. The violation has no `anomaly` yet."""
     history, model, survey = source
     if isinstance(model.step, BuiltInStep):
-        untyped = partial(check_keys, model=model, engine=engine, meter=meter)
+        check_part = partial(check_keys, model=model, engine=engine, meter=meter)
         types = ReplyTypes(survey, model)
-        typed = TypedCheck(history, model, types, meter, lambda part, every: untyped(part, all_keys=every))
+        typed = TypedCheck(history, model, types, meter, lambda part, all_keys: check_part(part, all_keys=all_keys))
         result = typed.check_linearizability(all_keys)
     else:
         result = check_keys(history, model, engine, all_keys, meter)

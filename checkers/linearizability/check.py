@@ -1,7 +1,8 @@
 """Check each key with an engine, and verify the engine's decision.
 
-No engine is trusted. A valid verdict requires a witness that was replayed against the model, and an invalid verdict
-requires a counterexample that the Wing-Gong search has rejected.
+A valid verdict requires a witness that was replayed against the model. An invalid verdict requires a counterexample that
+the Wing-Gong search has rejected. That does not verify the choice of the counterexample's operations: each engine and
+each deletion rule has its own proof that omitting the others is sound, and the fuzzers test those against brute force.
 """
 
 from bisect import bisect_left
@@ -66,7 +67,7 @@ def _verify_each_key(
     steps_before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
-        meter.may_compile &= not may_time_out  # neither a better window nor more keys are worth losing the verdict
+        meter.may_compile &= not may_time_out  # compiling cannot be interrupted, and the confirmation must end in time
         with interruptible_by(meter.with_grace() if may_time_out else meter):
             result = _verify_decision(part, decision, model, engine, meter, meter.steps - steps_before, span)
         yield result
@@ -131,7 +132,7 @@ def _verify_decision(
 def _confirm_violation(
     history: History, indexes: Sequence[int], key: Key, model: Model, decision: Decision, meter: Meter, span: TimeSpan
 ) -> Violation | None:
-    """Return a confirmed violation: minimized if there is time, and otherwise the engine's core. None if neither."""
+    """Return a confirmed violation: minimized if there is time, else the engine's core, else None."""
     # These are slow to import, and a valid history does not need them.
     from splitbrain.checkers.linearizability.counterexample.find import confirm_core
     from splitbrain.checkers.linearizability.counterexample.prefix import MAX_BISECTED_OPERATIONS
@@ -139,7 +140,7 @@ def _confirm_violation(
     core = partial(confirm_core, history, history.at(indexes), key, model, decision, meter, span)
     minimized = partial(_find_minimal_violation, history, indexes, key, model, decision, meter, span)
     # Minimizing takes a few passes over the history, about as long as deciding it did.
-    if len(history) > MAX_BISECTED_OPERATIONS and (meter.is_late or decision.core_is_known_at_blocked):
+    if len(history) > MAX_BISECTED_OPERATIONS and (meter.is_late or decision.core_holds_in_prefix):
         return core() or minimized()
     return minimized() or core()
 
@@ -147,7 +148,7 @@ def _confirm_violation(
 def _find_minimal_violation(
     history: History, indexes: Sequence[int], key: Key, model: Model, decision: Decision, meter: Meter, span: TimeSpan
 ) -> Violation | None:
-    """Return a minimized violation among the operations at these indexes, or None if time runs out."""
+    """Return a minimized violation among the operations at these indexes, or None if none is confirmed in time."""
     from splitbrain.checkers.linearizability.counterexample.find import find_counterexample
 
     if meter.seconds_left == 0:
@@ -168,10 +169,10 @@ def _replay_witness(
 ) -> Sequence[Operation] | None:
     """Replay the decision's order and return its operations, or None if time runs out. Raises ModelError."""
     order, error = history.at(decision.order), None
-    is_long = isinstance(model.step, BuiltInStep) and (
+    can_use_columns = isinstance(model.step, BuiltInStep) and (
         isinstance(order, LazyOperations) or len(order) >= COLUMNAR_REPLAY_MIN_OPERATIONS
     )
-    in_columns = is_long and meter.seconds_left != 0  # if that fails, the plain replay says why
+    in_columns = can_use_columns and meter.seconds_left != 0  # if that fails, the plain replay says why
     if not (decision.replayed or (in_columns and is_valid_columnar_witness(decision, history, indexes, model))):
         error = replay(order, history.at(indexes), model, meter.part())
     if error is REPLAY_OUT_OF_BUDGET:

@@ -53,14 +53,14 @@ class Decision(msgspec.Struct, frozen=True):
 
     is_exhaustive: bool = False
     """The engine tried every order, and stopped at the first return that left no configuration."""
-    is_about_part: bool = False
+    rejected_only_a_part: bool = False
     """The engine rejected a projection or a segment. Searching the whole history may be infeasible."""
-    core_is_final: bool = False
+    core_must_not_shrink: bool = False
     """`sentence` refers to every operation of the core, so none may be deleted. `blocked` may be outside of it."""
     core_conflicts_by_version: bool = False
     """The core is a pair of replies whose versions conflict, whatever states were possible."""
 
     @property
-    def core_is_known_at_blocked(self) -> bool:
+    def core_holds_in_prefix(self) -> bool:
         """Whether the core, with only the outcomes known when `blocked` returned, is a counterexample as it is."""
-        return self.core_is_final or self.anomaly is not None
+        return self.core_must_not_shrink or self.anomaly is not None

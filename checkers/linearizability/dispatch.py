@@ -1,6 +1,6 @@
 """The engines, and the order in which they are tried. Only this module chooses an engine by name.
 
-Each engine has one entry point, which returns a decision, or None if it cannot decide. No decision is trusted: `check`
+Each engine has one entry point, which returns a decision, or None if it cannot decide. `check`
 verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
@@ -252,7 +252,7 @@ class KeyDecisions:
         history, model, meter = self._history, self._model, self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
-        # Such keys are decided one by one, and are mostly too short to be worth loading the compiled kernels.
+        # Independent keys are decided one by one, and are mostly too short to be worth loading the compiled kernels.
         if model.splits_keys and len(history.columns.keys) > 1 and not model.appends:
             return None
         backend = select_backend(len(history), self._load)
@@ -312,10 +312,10 @@ class KeyDecisions:
         """Yield the history of each key and the decision about it."""
         return self.iterate_from(0)
 
-    def iterate_from(self, keys: int) -> Iterator[tuple[History, Decision]]:
-        """Yield the history and the decision of each key, skipping the `keys` that `decide_leading_keys` covered."""
+    def iterate_from(self, skipped_keys: int) -> Iterator[tuple[History, Decision]]:
+        """Yield the history and the decision of each key, skipping the `skipped_keys` that `decide_leading_keys` covered."""
         if self._shared_search:
-            yield from self._iterate_shared_search(self._shared_search, keys)
+            yield from self._iterate_shared_search(self._shared_search, skipped_keys)
             return
         searched = 0
         for part in self._history.by_key() if self._model.splits_keys else [self._history]:

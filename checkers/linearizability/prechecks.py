@@ -64,7 +64,7 @@ def reject_by_parts(history: History, model: Model, decide: Decide, meter: Meter
             returned = [~code for code in part.columns.events if code < 0]
             last = part.operations[decision.blocked if decision.blocked >= 0 else returned[-1]]
             blocked = history.place_of(last)
-            return Decision(Answer.NOT_LINEARIZABLE, PARTS, WHY_PARTS, blocked=blocked, is_about_part=True)
+            return Decision(Answer.NOT_LINEARIZABLE, PARTS, WHY_PARTS, blocked=blocked, rejected_only_a_part=True)
     return None
 
 

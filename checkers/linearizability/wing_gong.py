@@ -69,7 +69,7 @@ def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Me
             linearized = config.linearized | 1 << index
             if cache.add(linearized, state):
                 yield Configuration(linearized, state, _enabled_after(graph, config.enabled, index, linearized), index)
-            if reductions.needs_no_alternative(index, linearized):
+            if reductions.can_skip_alternatives(index, linearized):
                 return
 
     completed, last = _find_completed(operations)
@@ -168,13 +168,15 @@ class _Reductions:
         after = self._model.step(state, op)
         return after if self._normalize is None or isinstance(after, Illegal) else self._normalize(after)
 
-    def needs_no_alternative(self, index: int, linearized: int) -> bool:
+    def can_skip_alternatives(self, index: int, linearized: int) -> bool:
         """Return whether every linearization with this legal operation later also works with it now.
 
         That holds for a read, and for an operation that commutes with everything that it does not have to precede.
         """
-        if not self._commutes[index] or self._is_read[index]:
-            return self._is_read[index]
+        if self._is_read[index]:
+            return True
+        if not self._commutes[index]:
+            return False
         remaining_calls = (call for call, other in self._not_commuting if not linearized >> other & 1)
         return self._operations[index].return_rank < next(remaining_calls, NEVER)
 

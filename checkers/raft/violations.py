@@ -253,7 +253,7 @@ class Finding(Enum):
 
     def sentence(self, facts: Mapping[str, object]) -> str:
         """Return the finding's message, with `facts` filled into its template."""
-        return self.value[2].format_map({**facts, "names": " and ".join(_names(facts)) or "nobody"})
+        return self.value[2].format_map({**facts, "names": " and ".join(_names(facts)) or "no node"})
 
 
 def _names(facts: Mapping[str, object]) -> Sequence[str]:

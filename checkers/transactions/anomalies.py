@@ -145,7 +145,7 @@ class ProofBuilder:
                     raise ModelError(
                         f"{where}: {format_value(written)} was read as {format_value(value)}; record both in one type"
                     )
-        return f"{self._describe_read(read, position)}, but nobody {self._write_verb} {format_value(value)}"
+        return f"{self._describe_read(read, position)}, but no transaction {self._write_verb} {format_value(value)}"
 
     def _explain_incompatible(self, read: int, other: int) -> str:
         """Explain two reads of a list, neither of which is a prefix of the other."""

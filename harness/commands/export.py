@@ -84,7 +84,7 @@ def _render_history_test(artefact: Artefact, run: Path) -> str:
         return render_transactions_test(artefact, recorded_history, result.isolation)
     if result.violation is None:
         failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
-        raise UsageError(f"{run}: its history is {result.verdict}, so it has no failing window{failed}")
+        raise UsageError(f"{run}: its history is {result.verdict}, so it has no counterexample{failed}")
     exported = choose_history(result.violation, budget)
     if exported is None:
         hint = f"write a test that passes {history} to your workload's `check`"

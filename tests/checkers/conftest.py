@@ -1,6 +1,8 @@
 """Fixtures for the corpus of public histories, and for running kernels both interpreted and compiled."""
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,27 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
 from splitbrain.checkers.linearizability.dispatch import decide
+from support.waiting import only_builder
+
+COMPILE_SEARCH = """
+from splitbrain.checkers import Budget, History, Operation, models
+from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.linearizability.dispatch import decide
+
+history = History.of_operations([Operation(f="acquire", call_time=0, return_time=1)])
+decide(history, models.mutex(), "search", Meter(Budget()), load=True)
+"""
+
+
+@pytest.fixture(scope="session", autouse=True)
+def search_in_disk_cache() -> None:
+    """Let one parallel worker fill numba's cache. Otherwise each compiles the search, which takes a CPU minute.
+
+    A subprocess does it, because importing numba here would change which backend short histories use.
+    """
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        with only_builder("kernels"):
+            subprocess.run([sys.executable, "-c", COMPILE_SEARCH], timeout=600, check=True)
 
 
 @pytest.fixture(scope="session")

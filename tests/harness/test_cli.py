@@ -232,6 +232,7 @@ def test_the_help_of_every_command_reads_well(splitbrain):
         code, out, _ = splitbrain(command, "--help")
         assert code == 0
         assert out.startswith(f"Usage: splitbrain {command} ")
+    assert "--rate NUMBER_OR_WORD" in splitbrain("run", "--help")[1]
 
 
 # -- faults

@@ -53,8 +53,8 @@ async def _value(given: T | Awaitable[T]) -> T:
 
 
 @contextmanager
-def only_builder() -> Iterator[None]:
-    """Build images while no other process of tests does: it would build the same, each for minutes."""
-    with Path(tempfile.gettempdir(), f"splitbrain-tests-{os.getuid()}.lock").open("a") as file:
+def only_builder(product: str = "images") -> Iterator[None]:
+    """Hold a lock while building, so that parallel test processes do not all build the same product."""
+    with Path(tempfile.gettempdir(), f"splitbrain-tests-{product}-{os.getuid()}.lock").open("a") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield

@@ -98,14 +98,14 @@ def confirm_core(
         return None
     blocked = history.operations[decision.blocked]
     core = [history.operations[index] for index in interruptible(sorted(decision.core))]
-    if decision.core_is_known_at_blocked and isinstance(model.step, BuiltInStep):
+    if decision.core_holds_in_prefix and isinstance(model.step, BuiltInStep):
         core = list(prefix_operations(core, blocked.return_rank))
     grace = _create_grace_meter(core, model, meter)
     example, explanation = _shorten(Subhistory(core, decision.core_model or model), decision.sentence, model, grace)
     if _run_wing_gong(example, grace) is not Answer.NOT_LINEARIZABLE:
         return None
     end_rank = max(blocked.return_rank, example.blocked.return_rank)
-    if decision.core_is_final:  # the prefix may end with an operation that is not in the core
+    if decision.core_must_not_shrink:  # the prefix may end with an operation that is not in the core
         blocked = example.blocked
     return Violation(
         key=key,

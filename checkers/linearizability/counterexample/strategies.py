@@ -55,9 +55,9 @@ class Candidate(NamedTuple):
 
 def choose_queue_core(history: History, decision: Decision, oracle: Oracle) -> Candidate | None:
     """Return the core that the queue engine names, whichever engine has rejected the history."""
-    if oracle.model.datatype in QUEUES and not decision.core_is_final:
+    if oracle.model.datatype in QUEUES and not decision.core_must_not_shrink:
         decision = oracle.decide(history)
-    if not decision.core_is_final or not decision.core:
+    if not decision.core_must_not_shrink or not decision.core:
         return None
     # The sweep ignores the order of values that were added more than once, which may have been wrong earlier.
     added = [op.value for op in history if op.f in INSERTIONS] if len(history) <= MAX_BISECTED_OPERATIONS else []
@@ -161,8 +161,8 @@ def _find_first_proof(
 
 def minimize_prefix(history: History, blocked: int, decision: Decision, oracle: Oracle) -> Candidate:
     """Find the shortest failing prefix, and minimize it. This applies to any history."""
-    if is_prefix_minimal(decision, oracle.model) or decision.is_about_part:
-        is_cheap = len(history) <= MAX_SHORT_HISTORY and not decision.is_about_part
+    if is_prefix_minimal(decision, oracle.model) or decision.rejected_only_a_part:
+        is_cheap = len(history) <= MAX_SHORT_HISTORY and not decision.rejected_only_a_part
         example = _minimize_part(history.prefix(blocked), history.operations[blocked], oracle, is_cheap)
         if example is not None:
             return Candidate(blocked, example, explain_subhistory(example, decision, oracle.model))

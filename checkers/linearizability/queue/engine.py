@@ -199,7 +199,7 @@ class _PrefixSweeper:
 def _reject(core: Sequence[int], sentence: str, blocked: int) -> Decision:
     """Return the queue engine's negative decision, with `core` as its final counterexample."""
     return Decision(
-        Answer.NOT_LINEARIZABLE, QUEUE_ENGINE, core=core, sentence=sentence, blocked=blocked, core_is_final=True
+        Answer.NOT_LINEARIZABLE, QUEUE_ENGINE, core=core, sentence=sentence, blocked=blocked, core_must_not_shrink=True
     )
 
 

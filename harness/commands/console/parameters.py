@@ -74,7 +74,8 @@ def with_parameters(parameters: Parameters) -> Callable[[Callable[..., None]], C
 
 def _build_parameter(option: options.Option, kind: object, default: object, text: str) -> Parameter:
     """Return a keyword-only parameter of type `kind` that becomes the option's flag, with `text` as its help."""
-    annotation = Annotated[kind, Flag(option.flag, help=text)]  # type: ignore[valid-type]  # made at run time
+    flag = Flag(option.flag, help=text, metavar="NUMBER_OR_WORD" if kind is options.parse_number_or_word else None)
+    annotation = Annotated[kind, flag]  # type: ignore[valid-type]  # made at run time
     return Parameter(option.name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
 
 

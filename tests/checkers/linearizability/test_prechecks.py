@@ -32,4 +32,4 @@ def test_a_projection_or_a_segment_rejects_only_a_wrong_read(model, build, right
     history = build(wrong)
     decision = run_precheck(history, models.get(model), Meter(Budget()), check_parts=True)
     assert (decision.answer, decision.blocked) == (Answer.NOT_LINEARIZABLE, len(history) - 1)
-    assert decision.is_about_part
+    assert decision.rejected_only_a_part
