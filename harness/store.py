@@ -33,10 +33,10 @@ INTERRUPTED = "interrupted"
 """The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 
 CHECK_STATE = "check.state"
-"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_state`."""
+"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_progress`."""
 
 NODE_FILES = "node-files.json"
-"""The list of the files that real nodes left in their directories; see `run.node_files`."""
+"""The list of the files that real nodes left in their directories; see `run.node_file_listing`."""
 
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""

@@ -41,7 +41,7 @@ PURE = [
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
     *(ROOT / "harness" / f"{name}.py" for name in ("confidence", "signature")),
-    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("edits", "candidates", "search")),
+    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("edits", "random_candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "catalogue" / f"{name}.py" for name in ("cells", "row")),
     *(ROOT / "harness" / "campaign" / f"{name}.py" for name in ("expand_plan", "gate", "thresholds", "compare")),

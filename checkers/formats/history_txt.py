@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import UNSET
 
-from splitbrain.checkers.formats.jepsen_lines import (
+from splitbrain.checkers.formats.jsonl import TruncatedTail
+from splitbrain.checkers.formats.printed_operations import (
     LOOKS_LIKE_OPERATION,
     OPERATION,
     OperationLines,
@@ -17,7 +18,6 @@ from splitbrain.checkers.formats.jepsen_lines import (
     TruncatedLineError,
     format_excerpt,
 )
-from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

@@ -19,7 +19,8 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.jepsen_lines import (
+from splitbrain.checkers.formats.jsonl import TruncatedTail
+from splitbrain.checkers.formats.printed_operations import (
     LOOKS_LIKE_OPERATION,
     OPERATION,
     OperationLines,
@@ -28,7 +29,6 @@ from splitbrain.checkers.formats.jepsen_lines import (
     format_excerpt,
     is_valid_utf8,
 )
-from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

@@ -14,16 +14,16 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible_by
-from splitbrain.checkers.formats import independent_keys, json_events, jsonl, packed_values, unmapped_fields
+from splitbrain.checkers.formats import independent_keys, json_events, jsonl, steps_and_versions, unmapped_fields
 from splitbrain.checkers.formats.detect import Format, detect_format
 from splitbrain.checkers.formats.fields import FieldMapper
 from splitbrain.checkers.formats.files import open_binary, resolve_history_path
 from splitbrain.checkers.formats.independent_keys import Keyed, NumberedEvents
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.event_order import Disorder, TimeOrder, classify_disorder
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event
+from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder, classify_disorder
 from splitbrain.checkers.models.multi_register import strip_null_read
 from splitbrain.checkers.models.transactions import has_appends
 
@@ -156,7 +156,9 @@ def _add_batches(
         peeked: list[jsonl.Batch] = []
         sample, _ = independent_keys.peek_sample(_flatten_batches(_tee_batches(batches, peeked)))
         batches = chain(peeked, batches)
-        is_plain = not packed_values.choose_unpacker(sample, source) and not independent_keys.is_keyed(sample, source)
+        is_plain = not steps_and_versions.choose_unpacker(sample, source) and not independent_keys.is_keyed(
+            sample, source
+        )
         if (
             is_plain
             and len(sample) > independent_keys.SAMPLE_INVOCATIONS
@@ -188,12 +190,12 @@ def _add_events(recording: Recording, events: NumberedEvents, conventions: Conve
     """Translate and record the events. Return whether their values were [key value] pairs."""
     source, keyed, is_split = recording.source, conventions.keyed, False
     sample, events = independent_keys.peek_sample(events)
-    unpack = packed_values.choose_unpacker(sample, source) if keyed == "auto" else None
+    unpack = steps_and_versions.choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
         is_split, events = independent_keys.split_keys(events, source, keyed)
     if is_split:
         sample, events = independent_keys.peek_sample(events)
-        unpack = packed_values.choose_unpacker(sample, source)
+        unpack = steps_and_versions.choose_unpacker(sample, source)
     if unpack is not None:
         events = unpack(pair for pair in events if pair[1].process != NEMESIS)
     recording.extend(

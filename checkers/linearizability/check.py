@@ -1,8 +1,9 @@
 """Check each key with an engine, and verify the engine's decision.
 
-A valid verdict requires a witness that was replayed against the model. An invalid verdict requires a counterexample that
-the Wing-Gong search has rejected. That does not verify the choice of the counterexample's operations: each engine and
-each deletion rule has its own proof that omitting the others is sound, and the fuzzers test those against brute force.
+A valid verdict requires a witness that was replayed against the model. An invalid verdict requires a counterexample
+that the Wing-Gong search has rejected. That does not verify the choice of the counterexample's operations: each engine
+and each deletion rule has its own proof that omitting the others is sound, and the fuzzers test those against brute
+force.
 """
 
 from bisect import bisect_left
@@ -18,7 +19,6 @@ from splitbrain.checkers.history.columnar.columns import LazyOperations, materia
 from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizability.batch import verify_batch
 from splitbrain.checkers.linearizability.combine_keys import combine_results, format_invalid_reason
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import (
@@ -29,6 +29,7 @@ from splitbrain.checkers.linearizability.dispatch import (
     is_automatic,
 )
 from splitbrain.checkers.linearizability.witness import REPLAY_OUT_OF_BUDGET, is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability.witness_batch import verify_batch
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.validation import BuiltInStep, is_built_in
 from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason

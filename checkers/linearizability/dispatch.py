@@ -21,7 +21,7 @@ from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS
-from splitbrain.checkers.linearizability import sequential as completion_order
+from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.linearizability import witness
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.greedy import GreedyLinearizer, is_highly_concurrent
@@ -313,7 +313,9 @@ class KeyDecisions:
         return self.iterate_from(0)
 
     def iterate_from(self, skipped_keys: int) -> Iterator[tuple[History, Decision]]:
-        """Yield the history and the decision of each key, skipping the `skipped_keys` that `decide_leading_keys` covered."""
+        """Yield the history and the decision of each key, skipping the `skipped_keys` that `decide_leading_keys`
+        covered.
+        """
         if self._shared_search:
             yield from self._iterate_shared_search(self._shared_search, skipped_keys)
             return

@@ -16,7 +16,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import exact_key
-from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points
+from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
 

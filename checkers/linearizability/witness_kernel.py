@@ -5,7 +5,7 @@ It shares no reasoning with any engine.
 
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.linearizability.queue.heap_kernel import heap_pop, heap_push
-from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, FIFO, LIFO, PRIORITY
+from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, LIFO, PRIORITY
 
 NOT_LINEARIZED = -1  # the position of a relevant operation; that of the others is 0
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.raft.cluster_state import ClusterState
-from splitbrain.checkers.raft.rules import Rules
+from splitbrain.checkers.raft.event_checker import Rules
 from splitbrain.checkers.raft.trace import TraceError, Traces
 from splitbrain.checkers.raft.trace_gaps import TraceGaps
 from splitbrain.checkers.raft.violations import Finding, Property

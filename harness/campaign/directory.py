@@ -34,11 +34,11 @@ from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, e
 from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.campaign.plan import MAX_RUNS, NONE, Plan
 from splitbrain.harness.catalogue import legacy_names
+from splitbrain.harness.catalogue.campaign_run_records import Assignment, NameOrNone, Seed
 from splitbrain.harness.catalogue.cells import Cell, Job
-from splitbrain.harness.catalogue.run_files import Assignment, NameOrNone, Seed
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
-from splitbrain.harness.run import check_state
+from splitbrain.harness.run import check_progress
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
@@ -203,7 +203,7 @@ class CampaignDirectory:
             remove_draft(draft)
             draft.mkdir()
             save(draft / "job.json", assignment)
-            check_state.reserve(draft)
+            check_progress.reserve(draft)
             draft.rename(path)
         except OSError as error:
             raise EnvironmentFailure(f"{path} cannot be created: {error.strerror}") from error

@@ -17,11 +17,11 @@ import msgspec
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.processes import ChildProcesses, RunProcess
+from splitbrain.harness.catalogue.campaign_run_records import Assignment
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.catalogue.row_builder import RESULTS_LOST, ProcessExit, record_exit
-from splitbrain.harness.catalogue.run_files import Assignment
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
-from splitbrain.harness.run import check_state
+from splitbrain.harness.run import check_progress
 from splitbrain.harness.store import HISTORY, RESULTS
 
 OUTPUT = "output.txt"
@@ -80,7 +80,7 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
     """Execute a run, and return its row, which is also saved in the run's directory."""
     arguments = [*task.assignment.cell.to_arguments(), "--seed", str(task.assignment.seed)]
     try:
-        check_state.reserve(task.run)  # on a remote worker, the directory does not have it yet
+        check_progress.reserve(task.run)  # on a remote worker, the directory does not have it yet
         process_exit = run_process(arguments, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
         process_exit = ProcessExit("crash", 0.0, str(error))

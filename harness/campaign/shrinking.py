@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.campaign import generated_files
+from splitbrain.harness.campaign import safe_deletion
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
@@ -79,8 +79,8 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
 def _delete_shrunk(directory: Path) -> None:
     """Delete the generated files of an earlier attempt at shrinking, and keep the user's files."""
     if directory.is_dir() and not directory.is_symlink():
-        generated_files.delete(
-            generated_files.append_directory_if_emptied(directory, generated_files.list_run_files(directory))
+        safe_deletion.delete(
+            safe_deletion.append_directory_if_emptied(directory, safe_deletion.list_run_files(directory))
         )
     else:
         remove_draft(directory)

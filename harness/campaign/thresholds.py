@@ -16,7 +16,7 @@ _METRICS = {
     "availability": ("availability", "share"),
     "rate": ("rate", "rate"),
 }
-"""By name: the field of `checkers.stats.Statistics`, and the dimension of its bound."""
+"""By name: the field of `checkers.client_metrics.Statistics`, and the dimension of its bound."""
 
 _UNITS = {
     "time": {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0},

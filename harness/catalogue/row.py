@@ -7,8 +7,8 @@ from enum import StrEnum
 
 import msgspec
 
+from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.checkers.result import Verdict
-from splitbrain.checkers.stats import Statistics
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.signature import Signature

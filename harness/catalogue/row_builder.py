@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.catalogue.campaign_run_records import Assignment, load_assignment, load_row
 from splitbrain.harness.catalogue.cells import Cell, parse_run_command
 from splitbrain.harness.catalogue.row import (
     CRASH_ENDINGS,
@@ -20,7 +21,6 @@ from splitbrain.harness.catalogue.row import (
     Outcome,
     Row,
 )
-from splitbrain.harness.catalogue.run_files import Assignment, load_assignment, load_row
 from splitbrain.harness.catalogue.saved_run import (
     Facts,
     SavedResults,
@@ -30,8 +30,8 @@ from splitbrain.harness.catalogue.saved_run import (
     read_test,
 )
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state
-from splitbrain.harness.run.check_state import CheckState
+from splitbrain.harness.run import check_progress
+from splitbrain.harness.run.check_progress import CheckState
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
 
@@ -124,7 +124,7 @@ def recover_killed_run(store: Path, run: Path, assignment: Assignment) -> Row:
 
 def _explain_possible_violation(run: Path) -> str | None:
     """Return why a run without readable results may have found a violation; None if it cannot have."""
-    state = check_state.read(run)
+    state = check_progress.read(run)
     if state is CheckState.VIOLATION:
         return RESULTS_LOST
     if os.path.lexists(run / RESULTS):
@@ -149,7 +149,7 @@ def _save_row(run: Path, row: Row) -> None:
             raise LostViolationError(f"{row.run}: {row.reason} ({failure})") from failure
         raise
     sync(run / "row.json", run)
-    check_state.release(run)
+    check_progress.release(run)
 
 
 # -- reading stored runs

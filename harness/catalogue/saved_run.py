@@ -15,10 +15,10 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from splitbrain.checkers import formats
+from splitbrain.checkers.client_metrics import FaultPeriod, Statistics, statistics
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.checkers.stats import FaultPeriod, Statistics, statistics
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.legacy_names import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.catalogue.option_aliases import Spellings

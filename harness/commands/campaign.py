@@ -27,7 +27,7 @@ from splitbrain.harness.commands.console.parameters import (
     with_parameters,
 )
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.gate_options import GateOptions, GateRunner, print_decision
+from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
 from splitbrain.harness.undo_log import find_uncleaned_runs
@@ -265,8 +265,8 @@ def _run_campaign(
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
     from splitbrain.harness.campaign.shrinking import shrink_failures
-    from splitbrain.harness.commands.console.progress import CampaignProgress
-    from splitbrain.harness.report.campaign_summary import write_campaign_reports
+    from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
+    from splitbrain.harness.report.campaign_reports import write_campaign_reports
 
     with campaign.locked(), CampaignProgress(campaign.name) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)

@@ -22,7 +22,7 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats.files import STANDARD_INPUT, resolve_history_path
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
-from splitbrain.checkers.inference.initial_value import InitialValue, parse_initial_value
+from splitbrain.checkers.inference.init_option import InitialValue, parse_initial_value
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands import history_flags as flags
 from splitbrain.harness.commands.console.arguments import Argument, Flag
@@ -343,7 +343,7 @@ def _build_file_result(
     guessed = request.model == AUTO
     svg = None
     if request.wants_svg and (violation := result.violation or result.anomaly) is not None:
-        from splitbrain.checkers.svg.document import render_svg
+        from splitbrain.checkers.svg.violation_image import render_svg
 
         svg = render_svg(violation)
     unfinished_lines = "".join(f"{op.fate:<6} {op.operation}\n" for op in unfinished or ())
@@ -376,7 +376,7 @@ def _build_file_result(
 
 def _classify_unfinished(result: Result, model: models.Model, meter: Meter) -> Iterator[UnfinishedOperation]:
     """Yield whether each indeterminate operation of a valid result took effect, as far as the budget allows."""
-    from splitbrain.checkers.linearizability.indeterminate import unfinished
+    from splitbrain.checkers.linearizability.indeterminate_effects import unfinished
 
     for op, fate in unfinished(result, model, meter):
         yield UnfinishedOperation(str(op), fate, op.line)

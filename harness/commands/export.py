@@ -16,7 +16,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.exported_history import choose_history
+from splitbrain.harness.report.regression_history import choose_history
 from splitbrain.harness.report.regression_test import (
     render_recorded_test,
     render_simulated_test,

@@ -12,7 +12,7 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.arguments import Argument, Flag
 from splitbrain.harness.commands.console.parameters import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.gate_options import GateOptions, GateRunner, print_decision
+from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
 
 
 @with_parameters(dataclass_parameters(GateOptions))

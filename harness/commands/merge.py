@@ -20,7 +20,7 @@ def merge_command(
     """Merge the shards of a campaign. Exits with 0 if the result is valid, 1 if invalid, 2 if unknown."""
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.merge import find_missing_shards, merge_shards
-    from splitbrain.harness.report.campaign_summary import write_campaign_reports
+    from splitbrain.harness.report.campaign_reports import write_campaign_reports
     from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
 
     directories = [find_campaign(store, str(path)) for path in shards]

@@ -18,8 +18,8 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere
 from splitbrain.harness.heal import heal
 from splitbrain.harness.report.run_text import render, render_screen, verdict_line
-from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.launcher import run_test
 from splitbrain.harness.store import INTERRUPTED, RunDirectory
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import state_directory

@@ -68,7 +68,7 @@ def show_command(
     """Show a summary of one run, or the report of a campaign."""
     from splitbrain.harness.catalogue.row_builder import read_run_row
     from splitbrain.harness.catalogue.saved_run import read_results
-    from splitbrain.harness.report.run_listing import render_run_details
+    from splitbrain.harness.report.stored_runs_text import render_run_details
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
@@ -90,7 +90,7 @@ def _validate_choices(option: str, values: Iterable[str], allowed: Collection[st
 
 
 def _print_runs(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
-    from splitbrain.harness.report.run_listing import COLUMNS, format_counts, format_table_row
+    from splitbrain.harness.report.stored_runs_text import COLUMNS, format_counts, format_table_row
 
     terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
     terminal.lines([format_counts(counts, len(rows))])

@@ -31,7 +31,7 @@ def serve_command(
     import uvicorn
 
     from splitbrain.harness.report.web.app import Server
-    from splitbrain.harness.report.web.index import StoreIndex
+    from splitbrain.harness.report.web.run_index import StoreIndex
 
     terminal = Terminal()
     with _listen(port) as listener, StoreIndex(store, terminal.say) as index:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from splitbrain.harness.agent.addresses import Addresses
+from splitbrain.harness.agent.local_addresses import Addresses
 from splitbrain.harness.environments.base import Node
 
 

@@ -19,11 +19,11 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import asdict, replace
 
-from splitbrain.harness.agent.addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
+from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurements import KINDS, Listener, ProcessExit
 from splitbrain.harness.agent.traffic_shaping import Traffic
-from splitbrain.harness.environments import faketime
+from splitbrain.harness.environments import clock_option
 from splitbrain.harness.environments.address_book import AddressBook
 from splitbrain.harness.environments.agent_link import AgentLink, Channel
 from splitbrain.harness.environments.base import (
@@ -39,8 +39,8 @@ from splitbrain.harness.environments.base import (
     Pair,
 )
 from splitbrain.harness.environments.concurrency import gather_all
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.members import Members, next_member_name
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.realtime import AsyncioRuntime
 from splitbrain.harness.environments.tcp import connect
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -97,9 +97,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         Environment.__init__(self, nodes, say)
         self._system = system
         self._disk_megabytes = disk_megabytes
-        if clock not in faketime.CLOCKS:
-            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(faketime.CLOCKS)}")
-        self._uses_faketime = clock == faketime.LIBFAKETIME
+        if clock not in clock_option.CLOCKS:
+            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(clock_option.CLOCKS)}")
+        self._uses_faketime = clock == clock_option.LIBFAKETIME
         if self._uses_faketime:
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
@@ -319,7 +319,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
         if self._uses_faketime:
-            await self._write_node_file(node, FAKETIME_FILE, faketime.format_offset(setting))
+            await self._write_node_file(node, FAKETIME_FILE, clock_option.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
 

@@ -26,12 +26,12 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, Measurement, ProcessExit
 from splitbrain.harness.agent.traffic_shaping import Traffic
-from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.fault_settings import Capability as Capability
 from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.fault_settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.fault_settings import PacketFilter as PacketFilter
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
 
 Node = str

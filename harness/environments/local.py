@@ -19,7 +19,7 @@ from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_link import Channel
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.concurrency import gather_all, run_in_thread, run_program
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.node_networks import NodeNetworks
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError

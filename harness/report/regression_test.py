@@ -18,7 +18,7 @@ from splitbrain.checkers.history.values import Boolean
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.escape import docstring, python
 from splitbrain.harness.options import is_omitted
-from splitbrain.harness.report.exported_history import ExportedHistory
+from splitbrain.harness.report.regression_history import ExportedHistory
 from splitbrain.harness.run.artefact import Artefact
 from splitbrain.harness.test import Test
 

@@ -66,7 +66,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
     disk_megabytes = None if Capability.DISK in system.lacks else test.disk_megabytes
     if test.environment == "docker":
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
-        from splitbrain.harness.environments.docker.pods import PodEnvironment
+        from splitbrain.harness.environments.docker.image_environment import PodEnvironment
 
         return (PodEnvironment if system.image else DockerEnvironment)(
             test.nodes,
@@ -79,7 +79,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
         )
     if test.environment == "attach":
         from splitbrain.harness.environments.docker.attach import AttachEnvironment
-        from splitbrain.harness.environments.docker.hosts import parse_container_hosts
+        from splitbrain.harness.environments.docker.hosts_option import parse_container_hosts
 
         return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system)
     if test.environment == "local":

@@ -22,8 +22,8 @@ from splitbrain.harness.nemesis.specs import is_skipped
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.client_errors import ErrorShare, error_shares
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.monitor import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits
+from splitbrain.harness.run.outside_interference import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.stalls import find_first_stall
 from splitbrain.harness.run.violation import (
     LivenessViolation,

@@ -14,8 +14,8 @@ from splitbrain.harness.catalogue.saved_run import load_results
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.run import timeline
 from splitbrain.harness.run.artefact import read_artefact
-from splitbrain.harness.run.compose import run_test
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.launcher import run_test
 from splitbrain.harness.run.replay import find_recurrence
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.summary import Size

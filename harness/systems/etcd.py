@@ -11,11 +11,11 @@ from typing import ClassVar, TypeVar
 
 from msgspec import Struct, field, json
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems import cas_objects, transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
-from splitbrain.harness.systems.stored_values import decode_stored
+from splitbrain.harness.systems.decode_stored import decode_stored
 
 _TIMEOUT_S = 5.0
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}

@@ -12,12 +12,12 @@ from urllib.request import ProxyHandler, build_opener
 
 from msgspec import Struct, json
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
-from splitbrain.harness.systems.stored_values import decode_stored
+from splitbrain.harness.systems.decode_stored import decode_stored
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection

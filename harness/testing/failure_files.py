@@ -7,7 +7,7 @@ from pathlib import Path
 
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.result import IsolationAnomaly, Violation
-from splitbrain.checkers.svg.document import render_svg
+from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.harness.escape import shell
 from splitbrain.harness.testing.assertions import VIOLATION_ATTRIBUTE
 from splitbrain.harness.testing.recorder import Recorder

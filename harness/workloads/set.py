@@ -14,7 +14,7 @@ from splitbrain.checkers.final_read import READ, check_with_final_read
 from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Result
 from splitbrain.harness.generator.context import Thread
-from splitbrain.harness.workloads.objects import ObjectWorkload
+from splitbrain.harness.workloads.object_base import ObjectWorkload
 
 
 class Set(ObjectWorkload):

@@ -11,7 +11,7 @@ from splitbrain.checkers.result import Result
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.workloads.base import Pace
-from splitbrain.harness.workloads.objects import ObjectWorkload, RandomOperations
+from splitbrain.harness.workloads.object_base import ObjectWorkload, RandomOperations
 
 
 class UniqueIds(ObjectWorkload):

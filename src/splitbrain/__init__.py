@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizability.indeterminate import unfinished as unfinished
+    from splitbrain.checkers.linearizability.indeterminate_effects import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
     from splitbrain.checkers.models import Model as Model
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
     from splitbrain.checkers.result import Violation as Violation
-    from splitbrain.harness.environments.location import NodeLocation as NodeLocation
+    from splitbrain.harness.environments.node_location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.interpreter import Completion as Completion
     from splitbrain.harness.generator.scheduled import ScheduledOperation as ScheduledOperation
@@ -53,19 +53,19 @@ if TYPE_CHECKING:
     from splitbrain.harness.testing.run import Run as Run
     from splitbrain.harness.testing.run import simulate as simulate
     from splitbrain.harness.workloads.base import Workload as Workload
-    from splitbrain.harness.workloads.objects import ObjectWorkload as ObjectWorkload
+    from splitbrain.harness.workloads.object_base import ObjectWorkload as ObjectWorkload
 
     __version__: str
 
 _MODULES = {
     "checkers.budget": ("Budget",),
-    "checkers.linearizability.indeterminate": ("unfinished",),
+    "checkers.linearizability.indeterminate_effects": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
     "checkers.result": ("Result", "Verdict", "Violation"),
-    "harness.environments.location": ("NodeLocation",),
+    "harness.environments.node_location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
     "harness.generator.scheduled": ("ScheduledOperation",),
@@ -77,7 +77,7 @@ _MODULES = {
     "harness.testing.run": ("Run", "simulate"),
     "harness.version": ("__version__",),
     "harness.workloads.base": ("Workload",),
-    "harness.workloads.objects": ("ObjectWorkload",),
+    "harness.workloads.object_base": ("ObjectWorkload",),
 }
 _MODULE_BY_NAME = {name: module for module, names in _MODULES.items() for name in names}
 """The module of each public name. It is imported on first use, so that `import splitbrain` is fast."""

@@ -26,8 +26,8 @@ from splitbrain.harness import undo_log
 from splitbrain.harness.campaign.audit import Summary
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import Definition
+from splitbrain.harness.catalogue.campaign_run_records import Assignment
 from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.catalogue.run_files import Assignment
 from splitbrain.harness.cli import call
 from splitbrain.harness.run.artefact import Artefact
 from splitbrain.harness.run.judge import Results

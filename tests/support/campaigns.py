@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.stats import Statistics
+from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import Outcome, Row

@@ -20,8 +20,8 @@ from msgspec import UNSET
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.linearizability.counterexample.matched_pairs import drop_early_pairs, has_pairs
-from splitbrain.checkers.linearizability.cuts import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.models import Model, State, cas_argument

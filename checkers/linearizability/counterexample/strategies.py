@@ -14,6 +14,7 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.linearizability.blind_write_cuts import find_latest_failing_cut
 from splitbrain.checkers.linearizability.counterexample.enabling_writes import add_enabling_writes
 from splitbrain.checkers.linearizability.counterexample.explain import explain_subhistory, explain_version_conflict
 from splitbrain.checkers.linearizability.counterexample.minimize import (
@@ -31,7 +32,6 @@ from splitbrain.checkers.linearizability.counterexample.prefix import (
     is_prefix_minimal,
     list_by_return,
 )
-from splitbrain.checkers.linearizability.cuts import find_latest_failing_cut
 from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.hints import INSERTIONS

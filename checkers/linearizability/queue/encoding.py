@@ -11,7 +11,7 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.linearizability.queue import encoding_kernel
-from splitbrain.checkers.linearizability.queue.sweep_kernel import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
+from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State
 from splitbrain.checkers.models.queues import priority_key, starts_empty
 
@@ -19,7 +19,7 @@ DISCIPLINES = {"queue": FIFO, "stack": LIFO, "priority-queue": PRIORITY, "unorde
 
 
 class QueueRows(NamedTuple):
-    """The input of `sweep_kernel`. Values are numbered from 1 to at most the number of operations; null is 0."""
+    """The input of `sweep_common`. Values are numbered from 1 to at most the number of operations; null is 0."""
 
     discipline: int
     role: Integers

@@ -1,6 +1,6 @@
 """The engine for queues and stacks of unique values: one sweep over the events, without a search.
 
-`queue_kernel` and `stack_kernel` prove their answers, and `sweep_kernel` defines the terms. Two cases need care:
+`queue_kernel` and `stack_kernel` prove their answers, and `sweep_common` defines the terms. Two cases need care:
 
 - Values that were added more than once are omitted. A linearizable history stays linearizable without all operations on
   a value, so a contradiction among the others counts, but an order of the others proves nothing.
@@ -18,7 +18,7 @@ from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
-from splitbrain.checkers.linearizability.queue import sweep_kernel as k
+from splitbrain.checkers.linearizability.queue import sweep_common as k
 from splitbrain.checkers.linearizability.queue.encoding import QueueRows, encode_operations
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label

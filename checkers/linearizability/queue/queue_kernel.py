@@ -12,14 +12,14 @@ linearized by its return cannot be linearized at all. If all are linearized, the
 
 Leftovers are removed when nothing else blocks a dequeue. Without priorities, a dequeue that one leftover blocks is
 blocked by all older ones, so removing the oldest never wastes an indeterminate dequeue. With priorities it may: see
-`sweep_kernel.can_remove_leftovers`.
+`sweep_common.can_remove_leftovers`.
 """
 
 from typing import NamedTuple
 
 from splitbrain.checkers.jit.backend import Integers
 from splitbrain.checkers.linearizability.queue.heap_kernel import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
-from splitbrain.checkers.linearizability.queue.sweep_kernel import (
+from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,
     IGNORED,

@@ -14,7 +14,7 @@ and was pushed after the period began. Likewise, a pop that found the stack empt
 certainly present throughout.
 
 Leftovers have no deadline. Those that join a block need indeterminate pops when it is popped
-(`sweep_kernel.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
+(`sweep_common.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
 found the stack empty.
 """
 
@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER
 from splitbrain.checkers.jit.backend import Integers
-from splitbrain.checkers.linearizability.queue.sweep_kernel import (
+from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,
     IGNORED,

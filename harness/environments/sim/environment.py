@@ -24,15 +24,15 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
     Pair,
 )
-from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.members import Members, next_member_name
+from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.admin_client import AdminConnections
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
+from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile
+from splitbrain.harness.environments.sim.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.environments.sim.server import TICK_NS, ReplyCallback, SimServer
-from splitbrain.harness.environments.sim.trace import SimTraceFile
-from splitbrain.harness.environments.sim.tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft

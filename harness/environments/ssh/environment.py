@@ -22,7 +22,7 @@ from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX, Agen
 from splitbrain.harness.environments.agent_link import Channel
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.concurrency import gather_all, run_in_thread
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.ssh import installation
 from splitbrain.harness.environments.ssh.authentication import SshAccess, resolve_node_address
 from splitbrain.harness.environments.ssh.connection import SshConnection

@@ -23,13 +23,13 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
-from splitbrain.checkers.inference.initial_value import parse_initial_value
+from splitbrain.checkers.inference.init_option import parse_initial_value
 from splitbrain.checkers.linearizability.counterexample import serialize as explained
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
+from splitbrain.harness.catalogue.campaign_run_records import load_row
 from splitbrain.harness.catalogue.isolation import read_isolation_level
-from splitbrain.harness.catalogue.run_files import load_row
 from splitbrain.harness.catalogue.saved_run import (
     SavedResults,
     SavedTest,
@@ -61,10 +61,10 @@ from splitbrain.harness.report.page.evidence import (
 )
 from splitbrain.harness.report.page.logs import read_log_excerpts
 from splitbrain.harness.report.page.nodes import read_node_timeline
+from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.series import compute_series
-from splitbrain.harness.report.page.spans import Spans
-from splitbrain.harness.report.run_listing import format_evidence
 from splitbrain.harness.report.run_text import meaning
+from splitbrain.harness.report.stored_runs_text import format_evidence
 from splitbrain.harness.run.timeline import timeline
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY

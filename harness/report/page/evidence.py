@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
+from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, draw_counterexample
 from splitbrain.checkers.svg.cycle import render_cycle_svg
-from splitbrain.checkers.svg.history import STYLE, WIDTH, draw_counterexample
 from splitbrain.harness.report.html import escape_html, render_table
 from splitbrain.harness.report.page.failure_context import ContextItem
 from splitbrain.harness.run.timeline import TimelineEntry

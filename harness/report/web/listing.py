@@ -11,7 +11,7 @@ from splitbrain.harness.catalogue.index import CampaignCounts, Filter
 from splitbrain.harness.catalogue.parse_time import parse_time
 from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.index import StoreIndex
+from splitbrain.harness.report.web.run_index import StoreIndex
 from splitbrain.harness.systems import SYSTEMS
 
 RUNS_PER_PAGE = 100

@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.counterexample.serialize import seriali
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes
-from splitbrain.checkers.svg.document import render_svg
+from splitbrain.checkers.svg.violation_image import render_svg
 from support.check_command import run
 from support.checker_oracle import register_history
 

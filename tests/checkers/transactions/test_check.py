@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.loader import get_python_backend
-from splitbrain.checkers.svg.document import render_svg
+from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.levels import LEVELS, get_level
 from splitbrain.checkers.transactions.table import Transactions

@@ -18,11 +18,11 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.agent.background import has_spare_memory
+from splitbrain.harness.agent.fault_processes import has_spare_memory
 from splitbrain.harness.agent.filters import FilterError, Filters
 from splitbrain.harness.agent.iptables_rules import drop_rules
+from splitbrain.harness.agent.link_probes import Probe
 from splitbrain.harness.agent.measurements import DiskCounts
-from splitbrain.harness.agent.probe import Probe
 from splitbrain.harness.agent.process import Process, read_process_state
 from support.waiting import eventually
 

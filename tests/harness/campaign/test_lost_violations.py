@@ -19,12 +19,12 @@ from splitbrain.harness.campaign import merge
 from splitbrain.harness.campaign.audit import write_summary
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.catalogue import row_builder
+from splitbrain.harness.catalogue.campaign_run_records import load_assignment, load_row
 from splitbrain.harness.catalogue.index import open_catalogue
 from splitbrain.harness.catalogue.row_builder import RESULTS_LOST
-from splitbrain.harness.catalogue.run_files import load_assignment, load_row
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state, runner
-from splitbrain.harness.run.check_state import CheckState
+from splitbrain.harness.run import check_progress, runner
+from splitbrain.harness.run.check_progress import CheckState
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DEADLINE_S = 120.0
@@ -140,19 +140,19 @@ def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_
 
     run = tmp_path / "run"
     run.mkdir()
-    check_state.reserve(run)
+    check_progress.reserve(run)
     monkeypatch.setattr(runner, "_save_results", interrupted)
     assert splitbrain("run", *BROKEN, "--seed", SEEN_BROKEN, "--directory", run)[0] == 130
-    assert check_state.read(run) is CheckState.VIOLATION
+    assert check_progress.read(run) is CheckState.VIOLATION
 
 
 @pytest.mark.parametrize("is_deterministic", [True, False])
 def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_path, is_deterministic):
-    check_state.reserve(tmp_path)
-    with suppress(KeyboardInterrupt), check_state.checking(tmp_path, is_deterministic):
-        assert (check_state.read(tmp_path) is CheckState.CHECKING) != is_deterministic
+    check_progress.reserve(tmp_path)
+    with suppress(KeyboardInterrupt), check_progress.checking(tmp_path, is_deterministic):
+        assert (check_progress.read(tmp_path) is CheckState.CHECKING) != is_deterministic
         raise KeyboardInterrupt
-    assert check_state.read(tmp_path) is CheckState.NO_VIOLATION
+    assert check_progress.read(tmp_path) is CheckState.NO_VIOLATION
 
 
 def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch):

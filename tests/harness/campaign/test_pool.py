@@ -20,8 +20,8 @@ from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.campaign.pool import RunLimits, Task, run_all, run_process
 from splitbrain.harness.campaign.processes import ChildProcesses
+from splitbrain.harness.catalogue.campaign_run_records import Assignment
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.run_files import Assignment
 from support.campaigns import CELL
 from support.waiting import eventually
 

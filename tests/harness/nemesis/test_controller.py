@@ -20,7 +20,7 @@ from splitbrain.harness.nemesis.fault import Injection, NodeFault
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
-from splitbrain.harness.run.monitor import is_down
+from splitbrain.harness.run.outside_interference import is_down
 from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from support.synthetic_clusters import requested

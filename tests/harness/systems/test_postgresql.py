@@ -6,7 +6,7 @@ import os
 import pwd
 import subprocess
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems.postgresql import PostgreSQL
 
 

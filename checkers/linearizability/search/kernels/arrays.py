@@ -1,7 +1,7 @@
 """The arrays and scalars that hold the state of a frontier search.
 
 When interpreted, a search is a `Search` whose arrays are lists. When compiled, it is a named tuple with the same
-fields, whose arrays are slices of one flat array (see `flat_memory`).
+fields, whose arrays are slices of one flat array (see `compiled_entry_points`).
 
 Equivalent operations (same function, arguments and outcome) are of one *kind*. The indeterminate operations of one kind
 form a *crash class*. A pending operation occupies a *slot*, which is its bit in the masks.

@@ -16,8 +16,8 @@ from splitbrain.checkers.jit.numba_backend import Jit, compile_modules, jit_with
 from splitbrain.checkers.linearizability.search.kernels import (
     arrays,
     bytecode,
+    compiled_entry_points,
     dominance,
-    flat_memory,
     frontier,
     per_key,
     string_trie,
@@ -37,7 +37,18 @@ from splitbrain.checkers.linearizability.search.kernels.arrays import (
 )
 from splitbrain.checkers.linearizability.search.kernels.memory import Memory
 
-MODULES = (arrays, vector_set, bytecode, string_trie, transitions, dominance, frontier, witness, per_key, flat_memory)
+MODULES = (
+    arrays,
+    vector_set,
+    bytecode,
+    string_trie,
+    transitions,
+    dominance,
+    frontier,
+    witness,
+    per_key,
+    compiled_entry_points,
+)
 ENTRY_POINTS = {"load_flat", "search_flat", "insert_transitions"}  # the functions that Python calls
 
 
@@ -112,7 +123,7 @@ class FlatMemory(Memory):
         """Replace the memory by one zeroed array for a search of these sizes, and point `scalars` into it."""
         self._sizes, self.words = sizes, count_words(sizes)
         self._flat = np.zeros(self.words, dtype=np.int64)
-        self.scalars = flat_memory.view_scalars(self._flat)
+        self.scalars = compiled_entry_points.view_scalars(self._flat)
         self._groups: tuple[tuple[int, ...], tuple[int, ...]] | None = None
 
     def _locate_groups(self) -> tuple[tuple[int, ...], tuple[int, ...]]:

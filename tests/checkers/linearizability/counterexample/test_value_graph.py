@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.counterexample.value_graph import (
     build_value_graph,
     find_shortest_cycle,
 )
-from splitbrain.checkers.svg.document import render_svg
+from splitbrain.checkers.svg.violation_image import render_svg
 from support.checker_oracle import register_history
 
 

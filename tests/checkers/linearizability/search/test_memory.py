@@ -42,7 +42,7 @@ def test_no_two_arrays_share_an_element_and_growing_loses_none(loops: Backend) -
 def test_the_compiled_search_finds_each_array_where_python_does() -> None:
     numba = pytest.importorskip("numba", reason="it compiles")
     from splitbrain.checkers.linearizability.search.kernels.compiled import FlatMemory
-    from splitbrain.checkers.linearizability.search.kernels.flat_memory import array_addresses
+    from splitbrain.checkers.linearizability.search.kernels.compiled_entry_points import array_addresses
 
     @numba.njit
     def firsts(memory, long):  # type: ignore[no-untyped-def]

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 
 from splitbrain import System
-from splitbrain.harness.agent.addresses import Addresses
+from splitbrain.harness.agent.local_addresses import Addresses
 from splitbrain.harness.environments.address_book import AddressBook
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment

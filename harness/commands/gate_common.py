@@ -185,14 +185,14 @@ class GateRunner:
 
     def _annotate_on_github(self, result: GateResult) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
-        from splitbrain.harness.report import failure_examples, github, markdown
+        from splitbrain.harness.report import failure_examples, gate_markdown, github
 
         path = github.find_summary_file(os.environ)
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
         counterexamples = failure_examples.explain_failures(result.campaign.store, result.decision.failures)
-        report = markdown.render_gate_report(
+        report = gate_markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
         try:
@@ -235,7 +235,7 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
-    from splitbrain.harness.report import failure_examples, junit, markdown, shrink_text
+    from splitbrain.harness.report import failure_examples, gate_markdown, junit, shrink_text
 
     name, decision = result.campaign.name, result.decision
     if kind == "junit":
@@ -243,7 +243,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
             name, result.rows, decision, shrink_text.render_shrunk_runs(result.campaign.store, result.rows), accepted
         )
     if kind == "markdown":
-        return markdown.render_gate_report(
+        return gate_markdown.render_gate_report(
             name, decision, failure_examples.explain_failures(result.campaign.store, decision.failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}

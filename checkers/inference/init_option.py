@@ -12,7 +12,7 @@ from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.initial_values import MODELS_WITH_UNKNOWN_INITIAL
+from splitbrain.checkers.models.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL
 from splitbrain.checkers.models.multi_register import register_names
 
 MODELS_WITH_MAP_STATE = ("multi-register", "bank")

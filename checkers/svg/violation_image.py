@@ -13,8 +13,8 @@ from splitbrain.checkers.linearizability.counterexample.value_graph import (
     find_shortest_cycle,
 )
 from splitbrain.checkers.result import IsolationAnomaly, Violation
+from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, Drawing, draw_counterexample, escape
 from splitbrain.checkers.svg.cycle import render_cycle_svg
-from splitbrain.checkers.svg.history import STYLE, WIDTH, Drawing, draw_counterexample, escape
 
 if TYPE_CHECKING:
     import networkx as nx

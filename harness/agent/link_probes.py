@@ -7,7 +7,7 @@ import socket
 from collections import defaultdict
 from contextlib import suppress
 
-from .addresses import is_ipv6
+from .local_addresses import is_ipv6
 
 _MAX_TOKENS = 64
 _COPIES = 2

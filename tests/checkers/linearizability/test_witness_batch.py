@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, Operation, check, models
-from splitbrain.checkers.linearizability import batch
+from splitbrain.checkers.linearizability import witness_batch
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.checker_oracle import keyed_text_history
@@ -32,7 +32,7 @@ def test_results_are_the_same(all_keys, monkeypatch):
     for seed in range(200):
         history = keyed_text_history(Random(seed), 14)
         with monkeypatch.context() as patch:
-            patch.setattr(batch, "MIN_BATCH_KEYS", 1)
+            patch.setattr(witness_batch, "MIN_BATCH_KEYS", 1)
             together = check(history, "kv", all_keys=all_keys)
         if is_deferred(together):
             verdicts.add(together.verdict)
