@@ -124,6 +124,7 @@ def run_program(python: Path, program: str, directory: Path) -> str:
     return done.stderr
 
 
+@pytest.mark.slow
 def test_an_old_program_runs_and_is_told_the_new_names(python, tmp_path):
     said = run_program(python, OLD_PROGRAM, tmp_path)
     assert "program.py:3: DeprecationWarning: checkers.check is now splitbrain.check" in said
@@ -147,6 +148,7 @@ def test_a_package_that_a_program_adds_to_the_end_of_the_path_is_found(python, t
     assert "Deprecation" not in run_program(python, program, tmp_path)
 
 
+@pytest.mark.slow
 def test_modules_are_imported_by_their_public_names(python, tmp_path):
     program = """
 import splitbrain.harness.generator

@@ -66,6 +66,7 @@ def test_after():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     namespace.why_unavailable() is not None or namespace.is_inside(), reason="no namespace can be had here"
 )

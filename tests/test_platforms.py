@@ -74,6 +74,7 @@ def test_a_campaign_works_without_pidfd_open(splitbrain):
     assert "gate passed" in splitbrain("campaign", *options, "--seeds", "1..1", "--gate").stdout
 
 
+@pytest.mark.slow
 @elsewhere
 def test_help_and_version_work(splitbrain):
     assert "check" in splitbrain("--help").stdout

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from support import SUPPORT
 
 SIMULATIONS = """
@@ -27,5 +29,6 @@ def test_a_type_can_be_decoded_while_another_thread_first_decodes_it():
     assert_succeeds(SUPPORT / "decoding_race.py")
 
 
+@pytest.mark.slow
 def test_the_first_simulations_of_a_process_can_run_in_threads():
     assert_succeeds("-c", SIMULATIONS)

@@ -26,7 +26,7 @@ from splitbrain.checkers.linearizability import witness
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.greedy import GreedyLinearizer, is_highly_concurrent
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
-from splitbrain.checkers.linearizability.register import zones as unique_register
+from splitbrain.checkers.linearizability.register import zones
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues import QUEUES
@@ -74,9 +74,7 @@ def _run_versions(problem: Problem) -> Decision | None:
 
 def _run_register(problem: Problem) -> Decision | None:
     """Decide a register history with unique written values by its zones, or return None if that does not apply."""
-    return _decide_on_relevant(
-        problem, lambda operations: unique_register.decide(operations, problem.model, problem.backend)
-    )
+    return _decide_on_relevant(problem, lambda operations: zones.decide(operations, problem.model, problem.backend))
 
 
 def _run_queue(problem: Problem) -> Decision | None:
@@ -155,7 +153,7 @@ def _is_queue(problem: Problem) -> bool:
 
 def _has_unique_values(problem: Problem) -> bool:
     """Return whether the model holds a single value, and a sample suggests that no value is written twice."""
-    return problem.model.single_value and unique_register.seems_to_have_unique_values(problem.history)
+    return problem.model.single_value and zones.seems_to_have_unique_values(problem.history)
 
 
 SEARCH = Engine("search", lambda _: True, _run_search, "no faster engine applies")

@@ -108,6 +108,7 @@ def test_real_nodes_are_struck_after_their_records(environment: str, tmp_path: P
     assert any(strike.endswith("ms after commit") for strike in proved), output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("environment", [LOCAL, DOCKER_SLOW])
 def test_an_interrupted_run_cleans_up(environment: str, tmp_path: Path) -> None:
     with started(command(environment, tmp_path, NEVER_S)) as harness:

@@ -266,6 +266,7 @@ def test_the_mutants_are_listed_with_what_they_break(splitbrain):
     assert all(text in table for row in listed for text in row.values())
 
 
+@pytest.mark.slow
 def test_a_fault_that_cannot_be_done_is_refused_by_name_and_skipped_with_all(splitbrain):
     code, out, err = splitbrain(*SIM, "--nemesis", "memory")
     assert (code, out) == (254, "")
@@ -276,6 +277,7 @@ def test_a_fault_that_cannot_be_done_is_refused_by_name_and_skipped_with_all(spl
     assert code in (0, 2), results["reason"]
 
 
+@pytest.mark.slow
 def test_a_single_node_has_no_fault_that_takes_place_between_nodes(splitbrain):
     code, out, err = splitbrain(*SIM, "--nodes", "1", "--nemesis", "kill,partition:leader,packets")
     assert (code, out) == (254, "")
@@ -331,6 +333,7 @@ def started(store, *options):
     return process, history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("env", "number"), sweep(product(["sim", "local"], ["SIGTERM", "SIGINT", "SIGHUP"]), few=4))
 def test_an_interrupted_run_exits_with_130_and_keeps_its_history(tmp_path, splitbrain, env, number):
     if env == "local" and (reason := LocalEnvironment.why_unavailable()):

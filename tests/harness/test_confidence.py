@@ -57,6 +57,7 @@ def test_at_the_bound_so_few_failures_are_as_rare_as_the_confidence_says(observe
         assert binomial_cdf(failures, runs, bound) == pytest.approx(exact, rel=1e-9)
 
 
+@pytest.mark.slow
 @settings(deadline=None)  # some need thousands of runs
 @given(st.integers(0, 20), st.floats(0.001, 0.5), st.floats(0.5, 0.999))
 def test_so_many_runs_are_enough_and_one_less_is_not(failures, rate, confidence):

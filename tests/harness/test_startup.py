@@ -52,6 +52,7 @@ def test_a_simulated_run_loads_nothing_that_only_real_nodes_need(tmp_path):
     assert "splitbrain.harness.environments.sim.environment" in modules
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [

@@ -79,6 +79,7 @@ def test_edited_files_have_a_greater_version_than_their_commit(checkout):
     assert version_of_build(checkout) == edited, "a build asks more than once"
 
 
+@pytest.mark.slow
 def test_a_shallow_clone_has_the_version_of_its_commit(checkout, tmp_path):
     commit(checkout, date="2026-12-24T13:00:00Z")
     run("git", "clone", "--quiet", "--depth", 1, f"file://{checkout}", "clone", cwd=tmp_path)

@@ -69,6 +69,7 @@ def test_all_nodes_killed_at_once_remember_what_they_acknowledged(servers):
     assert asyncio.run(read()) == [(number, 1) for number in range(50)]
 
 
+@pytest.mark.slow
 def test_the_wire_protocol_is_what_the_documentation_says(servers):
     servers.start()
 
@@ -101,6 +102,7 @@ def test_the_wire_protocol_is_what_the_documentation_says(servers):
     asyncio.run(use())
 
 
+@pytest.mark.slow
 def test_a_silent_peer_is_dialled_anew_and_catches_up(servers):
     servers.start()
 
@@ -129,6 +131,7 @@ def test_a_silent_peer_is_dialled_anew_and_catches_up(servers):
     asyncio.run(use())
 
 
+@pytest.mark.slow
 def test_a_paused_leader_is_replaced(servers):
     servers.start()
 
@@ -187,6 +190,7 @@ def test_a_drift_goes_on_over_a_restart(alone):
         alone.stop("n1", signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_an_orderly_stop_exits_0_and_leaves_a_readable_trace(servers):
     servers.start()
 
@@ -231,6 +235,7 @@ def test_invalid_arguments_are_refused_in_one_line(servers, capsys, arguments, m
     assert stderr.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_port_in_use_and_a_directory_in_use_are_refused(servers):
     servers.start("n1")
     host, port = servers.addresses["n1"]
@@ -241,6 +246,7 @@ def test_a_port_in_use_and_a_directory_in_use_are_refused(servers):
     assert "another process uses it" in stderr
 
 
+@pytest.mark.slow
 def test_a_damaged_log_refuses_to_start(servers):
     servers.start()
 
@@ -267,6 +273,7 @@ def nested(depth):
     return len(body).to_bytes(4, "big") + body
 
 
+@pytest.mark.slow
 def test_no_frame_of_a_client_or_a_stranger_stops_a_node(servers):
     servers.start()
     write(servers, "x", timeout_s=DEADLINE_S)
@@ -290,6 +297,7 @@ def test_no_frame_of_a_client_or_a_stranger_stops_a_node(servers):
     assert write(servers, "y", timeout_s=DEADLINE_S) == 1
 
 
+@pytest.mark.slow
 def test_nodes_that_disagree_about_their_cluster_do_not_talk(servers):
     servers.start("n1", extra=("--cluster", "blue"))
     servers.start("n2")

@@ -211,6 +211,7 @@ def test_the_pieces_of_a_snapshot_make_up_its_encoding(count):
     assert max(map(len, pieces)) < 20_000
 
 
+@pytest.mark.slow
 def test_a_large_snapshot_is_written_while_commits_go_on_and_then_reaches_a_peer(make_cluster):
     cluster = make_cluster(**SMALL)
     for node in cluster.nodes.values():

@@ -103,6 +103,7 @@ def test_a_node_survives_any_bytes(body, peer):
     arrive(new_node(), body, peer)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=300)
 @given(messages | plausible, st.integers(0, 2**32))
 def test_a_node_survives_messages_with_flipped_bits(message, seed):

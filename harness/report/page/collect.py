@@ -24,7 +24,7 @@ from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check import AUTO, ModelCheck
 from splitbrain.checkers.inference.init_option import parse_initial_value
-from splitbrain.checkers.linearizability.counterexample import serialize as explained
+from splitbrain.checkers.linearizability.counterexample import serialize
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
@@ -231,7 +231,7 @@ def _find_counterexample(
 
 def _extract_counterexample(result: Result) -> _Example | None:
     """Return the result's linearizability violation in stored form, or else its isolation anomaly, or None."""
-    return result.anomaly if result.violation is None else explained.serialize_violation(result.violation)
+    return result.anomaly if result.violation is None else serialize.serialize_violation(result.violation)
 
 
 def _check_with_workload(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:

@@ -468,6 +468,7 @@ def test_every_session_keeps_its_order_at_equal_times(expect: Expect, level: str
         expect(text, 0 if seen or level == "serializable" else 1, options=f"--isolation {level}")
 
 
+@pytest.mark.slow
 def test_a_repeated_name_is_found_in_a_very_wide_header(expect: Expect) -> None:
     names = ",".join(f"c{number}" for number in range(400_000))  # comparing all pairs would outlast the test's timeout
     expect(f"process,f,value,start,end,{names},c7\n0,write,1,1,2\n", 254, "two columns are called 'c7'", "--format csv")

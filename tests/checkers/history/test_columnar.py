@@ -55,6 +55,7 @@ def test_each_key_gets_its_own_operations_and_events():
             assert (list(part), part.columns.events) == (built.operations, built.columns.events), seed
 
 
+@pytest.mark.slow
 def test_both_replays_accept_the_same_orders(loops, monkeypatch):
     monkeypatch.setattr("splitbrain.checkers.linearizability.witness.select_backend", lambda _: loops)
     answers = set()
@@ -75,6 +76,7 @@ def test_both_replays_accept_the_same_orders(loops, monkeypatch):
     assert answers == {True, False}
 
 
+@pytest.mark.slow
 def test_verdicts_are_the_same():
     for seed in range(200):
         history, model = recorded(seed)

@@ -30,6 +30,7 @@ def test_loops_are_compiled_all_the_same(monkeypatch):
     assert jit_with_cache(double)(21) == 42
 
 
+@pytest.mark.slow
 def test_the_search_is_interpreted_if_the_compiler_is_switched_off():
     pytest.importorskip("numba")
     program = """

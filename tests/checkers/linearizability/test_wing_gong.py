@@ -25,6 +25,7 @@ def test_the_two_oracles_agree(random: Random, size: int) -> None:
     assert by_permutations(history.operations, model) == by_subsets(history.operations, model)
 
 
+@pytest.mark.slow
 @given(RANDOMS, st.integers(1, 30))
 @settings(deadline=None)
 def test_the_sweep_is_the_transitive_reduction(random: Random, size: int) -> None:
@@ -53,6 +54,7 @@ def test_the_reference_agrees_with_brute_force_and_its_witness_replays(name: str
         assert replay([operations[node] for node in found.order], operations, model) is None
 
 
+@pytest.mark.slow
 @given(RANDOMS, st.integers(2, 7))
 @settings(deadline=None, max_examples=200)
 def test_a_violation_is_the_first_failing_prefix_and_its_window_fails_alone(random: Random, size: int) -> None:

@@ -26,6 +26,7 @@ def summary(result):
     return replace(result, steps=0, violation=violation, keys=[*map(summary, result.keys)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("all_keys", [False, True])
 def test_results_are_the_same(all_keys, monkeypatch):
     verdicts = set()

@@ -181,6 +181,7 @@ def test_without_whole_values_a_linearizable_history_stays_so(name: str) -> None
         assert holds(history.part([place for place in range(len(history)) if place not in gone]), model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in NAMES if models.get(name).projections])
 def test_each_aspect_of_a_linearizable_history_is_linearizable(name: str) -> None:
     for history, model, _ in histories(name):

@@ -26,6 +26,7 @@ def unique_elements(random):
     return History.of_operations(operations)
 
 
+@pytest.mark.slow
 def test_unique_elements_are_decided_without_a_search():
     model = models.set_model([2])
     for seed in range(1500):
@@ -38,6 +39,7 @@ def test_unique_elements_are_decided_without_a_search():
             assert not is_linearizable(anomaly.core, anomaly.judge(model)), seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["auto", "search"])
 def test_verdicts_agree_with_brute_force(engine):
     model = models.set_model([1, 2])

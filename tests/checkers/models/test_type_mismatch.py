@@ -296,6 +296,7 @@ def test_an_initial_value_is_not_corrupt(model):
     assert check(history(*calls), models.get(model, ["a"])).violation.blocked.result == 1
 
 
+@pytest.mark.slow
 def test_converting_the_reads_of_a_valid_history_never_makes_it_invalid():
     blamed = 0
     for seed in range(300):

@@ -50,6 +50,7 @@ def test_a_file_of_a_user_passes_mypy_strict(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 def test_the_wheel_says_that_it_is_typed(tmp_path: Path) -> None:
     pytest.importorskip("hatchling", reason="builds the wheel")
     command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)]

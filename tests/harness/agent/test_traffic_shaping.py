@@ -127,6 +127,7 @@ def test_simultaneous_packets_leave_at_the_rate(sizes: list[int], rate_kbit: flo
 # -- fractions and distributions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "fraction"), sweep(product(range(5), [0.1, 0.2, 0.5]), 1))
 def test_fractions_are_as_requested(fraction: float, seed: int) -> None:
     count = int(MANY / 9 * (1 - fraction) / fraction)  # the relative error is the same for each fraction

@@ -190,6 +190,7 @@ def test_a_failure_that_cannot_be_read_any_more_is_not_run_again_in_silence(camp
     assert (campaign / "summary.json").exists(), "it still says what was lost"
 
 
+@pytest.mark.slow
 def test_a_shard_that_was_not_merged_is_missing_until_it_is(splitbrain, tmp_path):
     words = ["campaign", *AXES, "--nemesis", "none", "--seeds", "1..2", "--json", "--store", "parts", "--shard"]
     parts = [summary(splitbrain(*words, f"{index}/2")[1])["campaign"] for index in (1, 2)]

@@ -235,6 +235,7 @@ def test_an_interrupted_merge_leaves_nothing(splitbrain, shards, tmp_path, monke
     assert os.listdir(tmp_path / "store") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["merge", "prune"])
 def test_a_killed_merge_leaves_no_campaign_and_its_copies_are_removed_later(splitbrain, shards, tmp_path, command):
     program = "import os; from splitbrain.harness import cli; from splitbrain.harness.campaign import merge\n"

@@ -77,6 +77,7 @@ def test_it_is_resumed_without_repeating_a_run(splitbrain, shards):
     assert [Path(run["run"]).name for run in summary(out)["runs"]] == [Path(run["run"]).name for run in before["runs"]]
 
 
+@pytest.mark.slow
 def test_what_is_left_of_it_is_the_test_that_it_was(splitbrain, shards):
     """Its only workload was called `register`, and used compare-and-set."""
     for name in ("row.json", "results.json"):  # as if it had been killed

@@ -60,6 +60,7 @@ def files(path):
     return sorted(path.rglob("*"))
 
 
+@pytest.mark.slow
 def test_files_of_valid_runs_go_first_then_old_failures_and_never_the_newest_campaign(night, store):
     other, bad, good, newest = night(9, plan="week"), night(3, failed=True), night(2), night(1)
     order = [
@@ -96,6 +97,7 @@ def test_a_dry_run_says_the_same_and_changes_nothing(night, store):
     assert pruned(store, disk_mb=disk_mb) == expected
 
 
+@pytest.mark.slow
 def test_a_dry_run_says_the_same_at_every_borderline(night, store, splitbrain, tmp_path):
     """Removing runs also shrinks the catalogue, and removes links and folders."""
     splitbrain("run", "--env", "sim", "--nodes", 3, "--nemesis", "none", "--time-limit", 1, "--rate", 50, "--seed", 1)

@@ -42,6 +42,7 @@ def wait_for_rows(process: subprocess.Popen[str], store: Path, count: int) -> Pa
     return the_campaign(store)
 
 
+@pytest.mark.slow
 def test_it_ends_with_one_object_that_says_everything(splitbrain, tmp_path):
     code, out, err = splitbrain("campaign", *SHORT, "--seeds", "1..2", "--jobs", "2", "--json")
     found = summary(out)
@@ -77,6 +78,7 @@ def test_a_failure_is_one_row_with_everything_kept_and_the_command_is_called_onc
     assert "# campaign-" in splitbrain("show", campaign)[1]
 
 
+@pytest.mark.slow
 def test_whatever_happens_to_a_run_is_a_row_and_not_the_end(splitbrain):
     code, out, err = splitbrain(
         *("campaign", "--env", "sim", "--nodes", "3,2", "--nemesis", "partition", "--interval", "0.4"),

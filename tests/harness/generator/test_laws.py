@@ -139,6 +139,7 @@ def test_each_process_gives_everyone_the_same(simulate, workers, count, latency_
     assert Counter(schedule.threads()) == dict.fromkeys(range(workers), count)
 
 
+@pytest.mark.slow
 @given(programs, latencies, seeds)
 @settings(max_examples=20, deadline=None)
 def test_a_schedule_follows_from_its_seed(simulate, program, latency_ms, seed):

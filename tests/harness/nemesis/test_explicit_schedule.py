@@ -169,6 +169,7 @@ def test_a_schedule_is_kept_with_the_definition():
     assert msgspec.json.decode(msgspec.json.encode(test), type=Test) == test
 
 
+@pytest.mark.slow
 def test_faults_that_first_came_after_the_time_limit_are_repeated_too(simulated):
     runs = ((seed, simulated(definition("all", seed=seed))[1]) for seed in range(20))
     seed, events = next((seed, events) for seed, events in runs if schedule_from_history(events)[0].overtime_ns > S)

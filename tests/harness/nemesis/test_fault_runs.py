@@ -36,6 +36,7 @@ def judged(tmp_path):
     return judged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", sweep(range(4), 1))
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_in_a_short_run_every_kind_of_fault_comes_and_is_felt(judged, nodes, seed):

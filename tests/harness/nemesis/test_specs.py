@@ -44,6 +44,7 @@ def lists(draw):
     return ",".join(draw(items(fault)) for fault in chosen) or "none"
 
 
+@pytest.mark.slow
 @given(lists(), st.floats(0.001, 1e7))
 def test_a_list_is_read_back_as_it_was_written(text, interval_s):
     specs = parse_nemesis(text, interval_s)

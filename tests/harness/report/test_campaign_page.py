@@ -100,5 +100,6 @@ def test_a_browser_finds_nothing_wrong_with_it(browser: Browser, night: Campaign
     assert [(one["id"], one["nodes"][0]["html"]) for one in found if one["impact"] in ("serious", "critical")] == []
 
 
+@pytest.mark.slow
 def test_a_run_is_found_by_its_cell_and_seed(night: CampaignHistory) -> None:
     assert f'aria-label="invalid: seed 31, {CELLS[2]}"' in render_campaign_page(night)

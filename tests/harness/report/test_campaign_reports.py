@@ -90,6 +90,7 @@ def test_junit_is_read_by_a_public_reader_and_says_the_same(rows, tmp_path):
     )
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_junit_is_well_formed_whatever_a_run_says(text):
     night = [Rows()("invalid", reason=text, command=text, run=text)]
@@ -249,6 +250,7 @@ def test_a_gate_writes_the_reports_that_it_is_asked_for(splitbrain, broken):
     assert "gate not passed" in page((Path(broken) / "gate.md").read_text()).headings[0]
 
 
+@pytest.mark.slow
 def test_a_baseline_is_written_accepted_and_said(splitbrain, broken):
     assert splitbrain("gate", broken, "--write-baseline", "known.json")[0] == 1
     code, out, _ = splitbrain("gate", broken, "--baseline", "known.json")

@@ -25,6 +25,7 @@ def write_stale_read(path, text):
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "shown"),
     [
@@ -43,6 +44,7 @@ def test_a_text_is_drawn_literally(text, shown, tmp_path):
     assert shown in image.read_text()  # matplotlib writes each text in a comment before its outline
 
 
+@pytest.mark.slow
 def test_the_title_of_a_failure_may_have_any_characters(tmp_path):
     data = build_report(write_stale_read(tmp_path / "h.jsonl", "a")).data
     save_image(data, "$5 for #1, $7 for #2 \ud800\0" + "\n" * 1000, tmp_path / "h.png")

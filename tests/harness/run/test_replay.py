@@ -74,6 +74,7 @@ def change(path: Path, **fields) -> None:
 # -- artefacts
 
 
+@pytest.mark.slow
 def test_only_a_run_that_failed_leaves_an_artefact(runs):
     assert (runs["failed"] / "artefact.json").exists()
     assert not (runs["sound"] / "artefact.json").exists()
@@ -205,6 +206,7 @@ def test_a_run_does_not_differ_from_itself(runs):
     assert first_difference(runs["failed"], runs["failed"]) is None
 
 
+@pytest.mark.slow
 def test_the_next_seeds_are_tried_after_the_recorded_one(replay, runs):
     code, out, _ = replay(runs["failed"], "--times", "3", "--json")
     said = json.loads(out)
@@ -228,6 +230,7 @@ def test_elsewhere_the_faults_that_took_place_are_issued_again(runs):
     assert {window.resolved for window in anew.schedule} == {None}
 
 
+@pytest.mark.slow
 def test_what_was_recorded_on_real_nodes_is_transplanted_into_the_simulator(replay, failed):
     change(failed / "artefact.json", digest=None)
     definition = json.loads((failed / "test.json").read_text())
@@ -240,6 +243,7 @@ def test_what_was_recorded_on_real_nodes_is_transplanted_into_the_simulator(repl
     assert first["schedule"] == json.loads((failed / "artefact.json").read_text())["schedule"]
 
 
+@pytest.mark.slow
 def test_a_run_with_a_schedule_names_the_command_that_repeats_it(replay, failed):
     definition = json.loads((failed / "test.json").read_text())
     change(failed / "artefact.json", digest=None, definition={**definition, "environment": "docker"})

@@ -62,6 +62,7 @@ def test_a_sound_cluster_under_every_fault_is_valid(run_test, seed):
     assert json.loads(directory.results.read_text())["verdict"] == "valid"
 
 
+@pytest.mark.slow
 def test_a_leader_that_reads_from_its_own_state_is_found(run_test):
     verdicts = []
     for seed in range(12):
@@ -170,6 +171,7 @@ class Unreachable(SimEnvironment):
         return await super().teardown()
 
 
+@pytest.mark.slow
 def test_a_cluster_that_cannot_be_healed_is_not_waited_for_as_long_as_one_that_can(run_test):
     results, _ = run_test(definition(1, nemesis="partition:bisect"), Unreachable)
     assert results.verdict == Verdict.UNKNOWN
@@ -196,6 +198,7 @@ class Lost(SimEnvironment):
         return await super().observe(node)
 
 
+@pytest.mark.slow
 def test_a_machine_that_is_lost_is_not_blamed_on_the_cluster(run_test):
     results, _ = run_test(definition(1, nemesis="none", recovery_limit_s=3.0), Lost)
     assert results.verdict == Verdict.UNKNOWN

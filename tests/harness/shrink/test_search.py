@@ -79,6 +79,7 @@ def test_a_failure_becomes_a_small_test_that_needs_each_fault_and_the_bug(failed
     assert "<h2>Timeline</h2>" in Path(found["run"], "report.html").read_text()
 
 
+@pytest.mark.slow
 def test_faults_that_only_happened_to_be_there_go(failed):
     code, found = shrink(failed.directory, "--check", "invariants")
     assert (code, found["signature"]["checker"]) == (0, "invariants")
@@ -92,6 +93,7 @@ def test_a_bug_that_was_fixed_is_not_found_again(failed):
     assert (os.listdir("store"), Path("test_small.py").exists()) == ([], False)
 
 
+@pytest.mark.slow
 def test_an_interruption_keeps_the_best_so_far(failed, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt

@@ -196,16 +196,18 @@ def test_a_run_with_a_schedule_names_its_own_code_to_be_run_again(kv):
     assert test.command("my run") == "splitbrain replay 'my run' --system kv.py"
 
 
+@pytest.mark.slow
 def test_a_campaign_with_own_code_is_continued_with_the_command_that_it_names(own_workload, capfd):
     words = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--seeds", "1"]
     call(["campaign", *words, "--workload", f"register,{own_workload}", "--runs", "1"])
     (campaign,) = list_campaigns(Path("store"))
     command = campaign.definition().resume_command(campaign.path)
     assert call(["campaign", str(campaign.path), "--resume"]) == 254
-    assert f"if you trust that, add {command.partition('--resume ')[2]}\n" in capfd.readouterr().err
+    assert f"if you trust it, add {command.partition('--resume ')[2]}\n" in capfd.readouterr().err
     assert call(shlex.split(command)[1:]) == 0
 
 
+@pytest.mark.slow
 def test_a_record_does_not_run_code_by_itself(stale_run, tmp_path, capsys):
     assert call(["replay", str(stale_run), "--store", str(tmp_path)]) == 254
     assert f"if you trust that, add --system {EXAMPLE}" in capsys.readouterr().err

@@ -54,6 +54,7 @@ def run(system, env, directory, *options):
     return json.loads((directory / "results.json").read_text())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", sweep(["redis", "etcd", "postgresql", "zookeeper", "nats"], few=1))
 def test_a_database_holds_in_a_partition(system, tmp_path):
     options = ["--nemesis", "partition", "--interval", "1", "--time-limit", "4", *WORKAROUNDS.get(system, ())]

@@ -107,6 +107,7 @@ def test_a_failed_simulation_says_how_to_have_it_again():
 # -- histories
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(linearizable_histories())
 def test_histories_that_are_made_linearizable_are(operations):
@@ -177,6 +178,7 @@ def test_a_fault_that_the_simulator_lacks_is_refused():
         schedules(["memory"], seconds=5)
 
 
+@pytest.mark.slow
 def test_a_schedule_shrinks_to_the_fewest_faults():
     """Whatever else was drawn: of a property that one kill and one later pause violate, just these are left."""
 

@@ -78,6 +78,7 @@ def test_an_explicit_schedule_is_kept(run_of, export, tried, tmp_path):
     tried().assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_the_window_that_was_recorded_on_real_nodes_is_judged(run_of, export, tried, tmp_path):
     assert export(run_of(*BROKEN, "--mutant", "C1", environment="docker"))[0] == 0
     text = (tmp_path / "test_kept.py").read_text()
@@ -87,6 +88,7 @@ def test_the_window_that_was_recorded_on_real_nodes_is_judged(run_of, export, tr
     result.stdout.fnmatch_lines(["XFAIL*recorded on docker nodes by splitbrain *, seed 2*"])
 
 
+@pytest.mark.slow
 def test_and_fails_where_a_checker_would_take_it(run_of, export, tried, tmp_path):
     export(run_of(*BROKEN, "--mutant", "C1", environment="docker"))
     kept = tmp_path / "test_kept.py"

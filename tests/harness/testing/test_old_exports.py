@@ -15,6 +15,7 @@ def test_it(splitbrain_run):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processes", ["0", "1"])
 def test_old_names_are_listed_and_fail_only_what_a_user_wrote(pytester, session, processes):
     pytester.makepyfile(test_exported=HEAD + OLD_IMPORT, test_written=OLD_IMPORT)
@@ -23,6 +24,7 @@ def test_old_names_are_listed_and_fail_only_what_a_user_wrote(pytester, session,
     assert result.stdout.str().count("test_exported.py: DeprecationWarning: checkers.Operation is now") == 1
 
 
+@pytest.mark.slow
 def test_an_exported_register_workload_still_has_compare_and_set(pytester, session):
     pytester.makepyfile(test_exported=HEAD + MARKED.format(True), test_written=MARKED.format(False))
     session().assert_outcomes(passed=2)

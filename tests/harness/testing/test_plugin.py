@@ -72,6 +72,7 @@ def test_where_docker_is_required_that_is_an_error(tried):
     assert "During handling" not in result.stdout.str()
 
 
+@pytest.mark.slow
 def test_a_test_gets_the_history_and_the_faults(tried):
     body = """
     from splitbrain import assert_linearizable
@@ -84,6 +85,7 @@ def test_a_test_gets_the_history_and_the_faults(tried):
     tried(one(f"nodes=3, time_limit=3, rate=50, seeds=[1], schedule={schedule}", body)).assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_one_item_a_seed_passes_and_a_mark_of_a_module_holds_unless_a_test_says_else(tried):
     result = tried(
         f"pytestmark = pytest.mark.splitbrain({QUICK}, seeds=range(2))\n"
@@ -119,6 +121,7 @@ def test_a_run_does_not_outlive_a_session_that_ends_without_a_word(tmp_path):
 # -- options
 
 
+@pytest.mark.slow
 def test_seeds_the_environment_and_the_store_can_be_given_for_all(tried, pytester):
     test = one(f'{QUICK}, env="docker", seeds=[9]')
     options = ("--splitbrain-seeds", "3..5", "--splitbrain-env", "sim", "--splitbrain-store", "kept")
@@ -128,6 +131,7 @@ def test_seeds_the_environment_and_the_store_can_be_given_for_all(tried, pyteste
     assert (pytester.path / "kept" / "latest" / "history.jsonl").exists()
 
 
+@pytest.mark.slow
 def test_the_seed_that_was_drawn_is_in_the_header_and_is_the_one_that_is_used(tried):
     result = tried(one(QUICK, "print('used', splitbrain_run.test.seed)"), "-s")
     header = re.search(r"splitbrain: seed (\d+) .*--splitbrain-seeds (\d+)", result.stdout.str())
@@ -135,6 +139,7 @@ def test_the_seed_that_was_drawn_is_in_the_header_and_is_the_one_that_is_used(tr
     assert header[1] == header[2] == used[1]
 
 
+@pytest.mark.slow
 def test_no_run_begins_after_the_budget(tried):
     result = tried(one(f"{QUICK}, seeds=range(4)"), "--splitbrain-budget", "0.001")
     result.assert_outcomes(passed=1, skipped=3)
@@ -176,6 +181,7 @@ REFUSED = {
 """Files that are refused, and what is said of them."""
 
 
+@pytest.mark.slow
 def test_a_bad_definition_fails_that_test_alone_and_says_what_is_wrong(session, pytester):
     tests = [text.replace("test_it", f"test_{name}") for name, (text, _) in REFUSED.items()]
     pytester.makepyfile("\n".join(["import pytest", *tests, "def test_else():\n    pass"]))
@@ -193,6 +199,7 @@ class Mine(CasRegister):
 """
 
 
+@pytest.mark.slow
 def test_a_file_is_looked_up_next_to_the_test_then_in_the_rootdir(session, pytester, monkeypatch):
     files = {"tests/beside.py": WORKLOAD, "above.py": WORKLOAD, "tests/test_it.py": "import pytest\n"}
     for name in ("beside.py", "above.py:Mine", "nowhere.py"):
@@ -214,6 +221,7 @@ def test_bad_seeds_are_a_usage_error(tried):
     result.stderr.fnmatch_lines(["*--splitbrain-seeds many: give seeds such as 7, 1,5 or 1..100"])
 
 
+@pytest.mark.slow
 def test_an_environment_that_there_is_not_is_a_usage_error(tried):
     result = tried(one(f"{QUICK}, seeds=[1]"), "--splitbrain-env", "moon")
     assert result.ret == pytest.ExitCode.USAGE_ERROR

@@ -239,6 +239,7 @@ def test_a_saved_history_is_checked_alike(recorder, register, tmp_path):
         recorder.save(tmp_path / "history.jsonl")
 
 
+@pytest.mark.slow
 def test_the_fixture_keeps_what_a_failed_test_saw(pytester, session):
     pytester.makepyfile(
         """
@@ -264,6 +265,7 @@ def test_the_fixture_keeps_what_a_failed_test_saw(pytester, session):
     assert "nothing had written 2" in (kept / "violation.svg").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 def test_the_example_with_redis_works(tmp_path):
     pytest.importorskip("redis")

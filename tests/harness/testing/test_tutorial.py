@@ -26,6 +26,7 @@ def tried(pytester, session):
     return tried
 
 
+@pytest.mark.slow
 def test_a_history_fails_with_the_message_that_is_shown(tried):
     result = tried(HISTORY)
     result.assert_outcomes(failed=1)

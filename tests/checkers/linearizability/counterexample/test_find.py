@@ -59,6 +59,7 @@ def test_the_window_of_a_counter_is_short(case: str) -> None:
     assert "not shown" in violation.sentence
 
 
+@pytest.mark.slow
 def test_summing_up_makes_no_contradiction(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.counter.MAX_UNSUMMARIZED", 0)
     model, found = models.counter(), set()

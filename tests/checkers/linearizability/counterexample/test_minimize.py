@@ -106,6 +106,7 @@ def possible(violation: Violation, model: Model, history: History) -> set[object
     return found
 
 
+@pytest.mark.slow
 def test_the_states_named_are_those_possible_when_the_operation_returned() -> None:
     named = 0
     for violation, model, history in violations():

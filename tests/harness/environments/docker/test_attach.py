@@ -71,6 +71,7 @@ def cluster(scratch_image: str) -> Iterator[Mapping[str, str]]:
         on_engine(remove)
 
 
+@pytest.mark.slow
 @pytest.mark.docker
 def test_a_running_cluster_is_broken_from_beside_and_restored(cluster: Mapping[str, str]) -> None:
     environment = AttachEnvironment(cluster, print, StaticGossip())

@@ -266,6 +266,7 @@ asyncio.run(DockerEnvironment.reclaim_unrecorded(print))
 _ELSEWHERE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
 
 
+@pytest.mark.slow
 @pytest.mark.docker
 def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
     engine: DockerClient, request: pytest.FixtureRequest
@@ -281,6 +282,7 @@ def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
     assert list(things(engine, LIVING)) == [LIVING]
 
 
+@pytest.mark.slow
 @pytest.mark.leftovers
 @pytest.mark.docker
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])

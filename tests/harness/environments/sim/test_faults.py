@@ -179,6 +179,7 @@ async def crash_all(simulation, crash):
     return lost, sum(simulation.disk(node).get("lost_bytes", 0) for node in NODES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crash", ["kill", "power"])
 def test_what_was_acknowledged_survives_a_crash_of_all_disks_unless_it_was_not_synced(tmp_path, crash):
     """A sound node loses bytes but no promise. D1, which acknowledges before it syncs, loses what it acknowledged."""
@@ -347,6 +348,7 @@ def digest(directory):
     return sha256(b"".join([*traces, repr(counters).encode()])).hexdigest()
 
 
+@pytest.mark.slow
 def test_all_faults_together_repeat_to_the_byte_in_any_process(tmp_path):
     def elsewhere(hash_seed):
         command = [sys.executable, __file__, str(tmp_path / hash_seed)]

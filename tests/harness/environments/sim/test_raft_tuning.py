@@ -34,6 +34,7 @@ def reached(monkeypatch):
     return counts
 
 
+@pytest.mark.slow
 def test_few_sessions_and_slow_application_reach_what_no_default_does(reached):
     """A command comes late because TCP sent it again, when its client has repeated it and gone on. A seed or two do."""
     for seed in range(4, 24):

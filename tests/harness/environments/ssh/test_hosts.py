@@ -38,11 +38,13 @@ def distinct(named: tuple[SshHost, ...]) -> bool:
     return len({host.address or host.host for host in named}) == len(named)
 
 
+@pytest.mark.slow
 @given(hosts().filter(distinct))
 def test_hosts_are_parsed_as_they_were_written(named: tuple[SshHost, ...]) -> None:
     assert parse_ssh_hosts(",".join(map(written, named))) == named
 
 
+@pytest.mark.slow
 @given(hosts().filter(distinct), st.lists(st.sampled_from(["", "   ", "# n9=nobody@nowhere", "\t# x"]), max_size=5))
 def test_a_file_is_parsed_like_a_list(
     tmp_path_factory: pytest.TempPathFactory, named: tuple[SshHost, ...], noise: list[str]

@@ -38,6 +38,7 @@ def test_a_strike_comes_within_two_milliseconds_of_its_record(record, tmp_path):
         assert row.proved
 
 
+@pytest.mark.slow
 def test_frequent_records_do_not_crowd_out_rare_ones():
     options = {**SMALL, "time_limit": 40, "interval": 5, "tuning": "snapshot-entries=2"}
     run = simulate(seed=1, **options, nemesis="events,partition:one")
@@ -45,6 +46,7 @@ def test_frequent_records_do_not_crowd_out_rare_ones():
     assert records.count("snapshot_install") > records.count("snapshot_save") / 2 > 0
 
 
+@pytest.mark.slow
 def test_a_killed_node_loses_power_as_soon_as_it_has_started_again():
     options = {**SMALL, "time_limit": 30, "interval": 0.5, "tuning": "snapshot-entries=2"}
     struck = [window.resolved for window in simulate(seed=1, **options, nemesis="events").schedule]
@@ -52,6 +54,7 @@ def test_a_killed_node_loses_power_as_soon_as_it_has_started_again():
     assert set(sequels) == {("power", "boot")}
 
 
+@pytest.mark.slow
 def test_a_node_that_has_truncated_its_log_is_killed_after_its_next_snapshot(monkeypatch):
     for record, moment in RARE_EVENTS.items():
         monkeypatch.setitem(RARE_EVENTS, record, replace(moment, probability=0))
@@ -63,6 +66,7 @@ def test_a_node_that_has_truncated_its_log_is_killed_after_its_next_snapshot(mon
     assert struck == {("kill", "snapshot_save"), ("power", "boot")}
 
 
+@pytest.mark.slow
 def test_the_power_fails_at_every_step_of_a_sync():
     run = simulate(seed=1, **{**SMALL, "time_limit": 40, "interval": 0.2}, nemesis="events:sync:vote,transfer")
     steps = [window.resolved["step"] for window in run.schedule if window.fault == "events"]

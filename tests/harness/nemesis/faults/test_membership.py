@@ -91,6 +91,7 @@ def test_two_live_members_are_swapped_in_one_change(simulated, tmp_path):
     assert ({stays, *nodes[:2]}, {stays, *map(next_member_name, nodes[2:])}) in joint
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "verdict"), [(None, "invalid"), (EnvironmentFailure("n1 is lost"), "unknown")])
 def test_a_change_that_never_ends_is_blamed_on_the_cluster_unless_a_machine_failed(error, verdict, monkeypatch):
     async def never(*_):

@@ -96,6 +96,7 @@ def test_keys_zoom_pan_and_name_the_next_operation(opened: Opened) -> None:
     assert opened.page.evaluate(length) == pytest.approx(whole)
 
 
+@pytest.mark.slow
 def test_hovering_tells_all_about_an_operation(opened: Opened) -> None:
     opened.page.click("#jump")
     place = "(() => { const i = page.window.operations[0]; return [axis.x(operations.call[i], "

@@ -164,6 +164,7 @@ def test_a_run_is_sent_as_a_zip_archive_without_its_links(client: Client, store:
     assert not {"failed/passwd.txt", "failed/out.txt", "failed/pipe.txt"} & set(archive.namelist())
 
 
+@pytest.mark.slow
 def test_many_may_read_at_once(client: Client) -> None:
     paths = ["/", "/campaigns", "/store/", "/store/latest/history.jsonl", "/zip/test/failed"] * 4
     with ThreadPoolExecutor(20) as readers:
