@@ -22,8 +22,8 @@ from pathlib import Path
 
 from splitbrain.harness.campaign.create import create_campaign
 from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
+from splitbrain.harness.campaign.local_pool import RunLimits, run_all
 from splitbrain.harness.campaign.on_failure_hook import FailureHook
-from splitbrain.harness.campaign.pool import RunLimits, run_all
 from splitbrain.harness.campaign.runner import CampaignRunner, Executor
 from splitbrain.harness.catalogue.campaign_run_records import Assignment
 from splitbrain.harness.catalogue.row import Outcome, Row

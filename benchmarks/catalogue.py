@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.index import FILE, open_catalogue
 from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.catalogue.sqlite_index import FILE, open_catalogue
+from splitbrain.harness.failure_signature import Signature
 
 FILTERS = (
     (),

@@ -52,7 +52,7 @@ from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.register import zones as unique_register
 from splitbrain.checkers.linearizability.register.zones_kernel import NEVER
-from splitbrain.checkers.linearizability.search.state_table_cache import clear_cache
+from splitbrain.checkers.linearizability.search.transition_table_cache import clear_cache
 
 REPEATS = 3
 TIMEOUT_S = 10

@@ -31,9 +31,9 @@ from splitbrain.harness.environments import ENVIRONMENTS, namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.controller import FaultController
+from splitbrain.harness.nemesis.nemesis_option import RecurringFault, parse_nemesis, select_possible_faults
 from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
-from splitbrain.harness.nemesis.specs import RecurringFault, parse_nemesis, select_possible_faults
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.cluster import Cluster

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from msgspec import UNSET, structs
 
-from splitbrain.checkers.all_violations import Violations, find_all_violations
 from splitbrain.checkers.anomalies.classify import LOSSES
 from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible, interruptible_by
+from splitbrain.checkers.distinct_violations import Violations, find_all_violations
 from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.display import format_key
 from splitbrain.checkers.models import ModelError

@@ -15,7 +15,7 @@ from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeFormatte
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.checkers.models.type_mismatch import ReplySurvey
+from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey
 
 MAX_ROWS = 100  # of a printed counterexample; further rows are omitted from the middle
 

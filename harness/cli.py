@@ -18,7 +18,7 @@ from typing import NamedTuple
 import click
 
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.arguments import build_command
+from splitbrain.harness.commands.console.command_builder import build_command
 from splitbrain.harness.commands.console.streams import Streams
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import (
@@ -36,7 +36,7 @@ COMMANDS = {
     "check": ("check:check_command", "Check recorded histories from any source."),
     "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),
     "runs": ("runs:runs_command", "List the stored runs."),
-    "show": ("runs:show_command", "Show a stored run or campaign."),
+    "show": ("show:show_command", "Show a stored run or campaign."),
     "report": ("report:report_command", "Write an HTML report or an image of a run."),
     "serve": ("serve:serve_command", "Browse the stored runs in a web interface."),
     "gate": ("gate:gate_command", "Decide whether a campaign passes, for use in CI."),

@@ -19,7 +19,7 @@ from splitbrain.harness.environments.clock_option import CLOCKS
 from splitbrain.harness.environments.sim import MUTANTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted_files import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS

@@ -33,7 +33,7 @@ INTERRUPTED = "interrupted"
 """The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 
 CHECK_STATE = "check.state"
-"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_progress`."""
+"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_state_file`."""
 
 NODE_FILES = "node-files.json"
 """The list of the files that real nodes left in their directories; see `run.node_file_listing`."""

@@ -40,18 +40,21 @@ PURE = [
         ROOT / "raft_impl" / "storage" / f"{name}.py"
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
-    *(ROOT / "harness" / f"{name}.py" for name in ("confidence", "signature")),
-    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("edits", "random_candidates", "search")),
+    *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
+    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "catalogue" / f"{name}.py" for name in ("cells", "row")),
-    *(ROOT / "harness" / "campaign" / f"{name}.py" for name in ("expand_plan", "gate", "thresholds", "compare")),
+    *(
+        ROOT / "harness" / "campaign" / f"{name}.py"
+        for name in ("expand_plan", "gate", "performance_thresholds", "compare")
+    ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
     *(AGENT / f"{name}.py" for name in ("traffic_shaping", "iptables_rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
-        if path.name not in ("budget.py", "state_table_cache.py", "files.py", "timestamps.py")
+        if path.name not in ("budget.py", "transition_table_cache.py", "open_file.py", "timestamps.py")
     ),
 ]
 """Files that neither wait, nor send, nor read a clock: what they do follows from their arguments."""
@@ -62,7 +65,7 @@ GLOBAL_RANDOM = {"random", "randrange", "randint", "choice", "choices", "shuffle
 IDENTITY = {"id", "hash"}
 """Functions whose results differ from one process to the next."""
 HARMLESS = {
-    "checkers/history/values.py": "hash(value) only asks whether the value has one",
+    "checkers/history/hashable_values.py": "hash(value) only asks whether the value has one",
     "checkers/linearizability/counterexample/minimize.py": "id(group) is a key of a dict in insertion order",
 }
 

@@ -23,7 +23,7 @@ from splitbrain.checkers.linearizability.dispatch import ENGINES_IN_ORDER, WING_
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign import directory as campaign
-from splitbrain.harness.catalogue import index as catalogue
+from splitbrain.harness.catalogue import sqlite_index as catalogue
 from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS

@@ -10,7 +10,7 @@ from itertools import chain
 
 import msgspec
 
-from splitbrain.checkers.formats.fields import OPERATION_ALIASES, REQUIRED_FIELDS_HINT, FieldMapper, matches_name
+from splitbrain.checkers.formats.field_mapping import OPERATION_ALIASES, REQUIRED_FIELDS_HINT, FieldMapper, matches_name
 from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

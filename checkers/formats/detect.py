@@ -90,7 +90,7 @@ def _match_format(start: bytes) -> Format | None:
     if start.startswith(b"[") and re.match(JSON_MEMBER, start[1:].lstrip()):
         return "json"
     from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
-    from splitbrain.checkers.formats.printed_operations import OPERATION
+    from splitbrain.checkers.formats.jepsen_operation_lines import OPERATION
 
     if re.match(OPERATION, start[:200].decode(errors="replace")):
         return "history-txt"
@@ -104,7 +104,7 @@ def _is_log_line(line: bytes) -> bool:
     if line.startswith(b"{"):
         return all(name in line for name in JSON_LOG_FIELDS)
     from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
-    from splitbrain.checkers.formats.printed_operations import OPERATION
+    from splitbrain.checkers.formats.jepsen_operation_lines import OPERATION
 
     text = line[:400].decode(errors="replace")
     head = re.match(LOG_PREFIX, text)

@@ -9,8 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import UNSET
 
-from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.formats.printed_operations import (
+from splitbrain.checkers.formats.jepsen_operation_lines import (
     LOOKS_LIKE_OPERATION,
     OPERATION,
     OperationLines,
@@ -18,6 +17,7 @@ from splitbrain.checkers.formats.printed_operations import (
     TruncatedLineError,
     format_excerpt,
 )
+from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

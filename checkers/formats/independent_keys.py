@@ -13,7 +13,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.edn import Pair
+from splitbrain.checkers.formats.edn_parser import Pair
 from splitbrain.checkers.formats.jsonl import Batch
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 

@@ -9,12 +9,12 @@ from typing import Any, get_args
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats import edn
+from splitbrain.checkers.formats import edn_parser
 from splitbrain.checkers.formats.edn_atoms import Word
-from splitbrain.checkers.formats.fields import FieldMapper
+from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.hashable_values import freeze
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process
-from splitbrain.checkers.history.values import freeze
 
 TYPES = get_args(EventType)
 TYPE, F, PROCESS, TIME, INDEX = Word(":type"), Word(":f"), Word(":process"), Word(":time"), Word(":index")
@@ -50,7 +50,7 @@ def parse_events(
     """Yield (line, event) pairs. Raises HistoryError."""
     clients, fields = ClientTracker(), fields or FieldMapper(source)
     known_fields = set() if fields.overrides else set(STANDARD_FIELDS)  # maps with only these bypass `fields`
-    for line, form in edn.read_forms(lines, source, limits):
+    for line, form in edn_parser.read_forms(lines, source, limits):
         where = f"{source}:{line}"
         if isinstance(form, list) and 3 <= len(form) <= len(VECTOR_FIELDS):
             form = dict(zip(VECTOR_FIELDS, form, strict=False))

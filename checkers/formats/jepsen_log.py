@@ -19,8 +19,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.formats.printed_operations import (
+from splitbrain.checkers.formats.jepsen_operation_lines import (
     LOOKS_LIKE_OPERATION,
     OPERATION,
     OperationLines,
@@ -29,6 +28,7 @@ from splitbrain.checkers.formats.printed_operations import (
     format_excerpt,
     is_valid_utf8,
 )
+from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

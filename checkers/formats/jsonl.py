@@ -9,9 +9,9 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.fields import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
-from splitbrain.checkers.formats.files import count_lines, open_binary
-from splitbrain.checkers.formats.json_events import decode_object
+from splitbrain.checkers.formats.field_mapping import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
+from splitbrain.checkers.formats.multiline_json import decode_object
+from splitbrain.checkers.formats.open_file import count_lines, open_binary
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message

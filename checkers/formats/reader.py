@@ -14,11 +14,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible_by
-from splitbrain.checkers.formats import independent_keys, json_events, jsonl, steps_and_versions, unmapped_fields
+from splitbrain.checkers.formats import independent_keys, jsonl, multiline_json, unmapped_fields, unpack_jepsen_values
 from splitbrain.checkers.formats.detect import Format, detect_format
-from splitbrain.checkers.formats.fields import FieldMapper
-from splitbrain.checkers.formats.files import open_binary, resolve_history_path
+from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.formats.independent_keys import Keyed, NumberedEvents
+from splitbrain.checkers.formats.open_file import open_binary, resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
@@ -57,7 +57,7 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
       raises HistoryError if they are ambiguous. "no" leaves all values unchanged.
     - `order`: "file" orders events by index or line, and "time" by timestamp. "auto" uses timestamps if several logs
       were concatenated.
-    - `fields`: the field name in the file for any of the roles in `fields.ROLES`.
+    - `fields`: the field name in the file for any of the roles in `field_mapping.ROLES`.
     """
 
     form: Format = "auto"
@@ -156,7 +156,7 @@ def _add_batches(
         peeked: list[jsonl.Batch] = []
         sample, _ = independent_keys.peek_sample(_flatten_batches(_tee_batches(batches, peeked)))
         batches = chain(peeked, batches)
-        is_plain = not steps_and_versions.choose_unpacker(sample, source) and not independent_keys.is_keyed(
+        is_plain = not unpack_jepsen_values.choose_unpacker(sample, source) and not independent_keys.is_keyed(
             sample, source
         )
         if (
@@ -190,12 +190,12 @@ def _add_events(recording: Recording, events: NumberedEvents, conventions: Conve
     """Translate and record the events. Return whether their values were [key value] pairs."""
     source, keyed, is_split = recording.source, conventions.keyed, False
     sample, events = independent_keys.peek_sample(events)
-    unpack = steps_and_versions.choose_unpacker(sample, source) if keyed == "auto" else None
+    unpack = unpack_jepsen_values.choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
         is_split, events = independent_keys.split_keys(events, source, keyed)
     if is_split:
         sample, events = independent_keys.peek_sample(events)
-        unpack = steps_and_versions.choose_unpacker(sample, source)
+        unpack = unpack_jepsen_values.choose_unpacker(sample, source)
     if unpack is not None:
         events = unpack(pair for pair in events if pair[1].process != NEMESIS)
     recording.extend(
@@ -229,7 +229,7 @@ def _parse_events(
 ) -> NumberedEvents:
     """Yield the events of any format but `jsonl`. The parsers for CSV and Jepsen's formats are imported on demand."""
     if form == "json":
-        return json_events.parse_events(lines, fields, limits)
+        return multiline_json.parse_events(lines, fields, limits)
     if form == "csv":
         from splitbrain.checkers.formats import csv_rows
 

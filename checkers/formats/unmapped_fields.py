@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from splitbrain.checkers.formats.fields import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
+from splitbrain.checkers.formats.field_mapping import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
-from splitbrain.checkers.history.values import TRUE
+from splitbrain.checkers.history.hashable_values import TRUE
 from splitbrain.checkers.models.normalize_replies import parse_token
 
 HARMLESS_NAMES = (

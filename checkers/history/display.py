@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.values import FrozenList
+from splitbrain.checkers.history.hashable_values import FrozenList
 
 MAX_STRING_LENGTH = 60
 MAX_ITEMS = 8
@@ -25,7 +25,7 @@ def format_value(value: object, depth: int = 0) -> str:
         return _truncate(repr(value))
     if cls is bool:
         return "true" if value else "false"
-    if isinstance(value, str) and cls.__module__ in ("builtins", "splitbrain.checkers.formats.edn"):
+    if isinstance(value, str) and cls.__module__ in ("builtins", "splitbrain.checkers.formats.edn_parser"):
         return _format_string(value)
     if depth > MAX_DEPTH:
         return "..."

@@ -13,7 +13,7 @@ from itertools import count
 from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.arrays import NUMPY_MIN_SIZE, group_by_key
+from splitbrain.checkers.history.columnar.bulk_array_helpers import NUMPY_MIN_SIZE, group_by_key
 from splitbrain.checkers.history.columnar.columns import (
     Columns,
     LazyOperations,
@@ -23,12 +23,12 @@ from splitbrain.checkers.history.columnar.columns import (
 )
 from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.intervals import rank_operations, validate_operation
 from splitbrain.checkers.history.operation import (
     NEVER,
     Event,
     Operation,
 )
+from splitbrain.checkers.history.rank_intervals import rank_operations, validate_operation
 
 _call_rank = attrgetter("call_rank")
 

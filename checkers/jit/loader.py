@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from splitbrain.checkers.budget import pause_clock, resume_clock
-from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.python_backend import Backend
 
 JIT_MIN_OPERATIONS = 20_000  # from here on, loading numba pays off
 

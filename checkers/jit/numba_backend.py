@@ -17,7 +17,7 @@ import numpy as np
 from numba.core import event
 
 from splitbrain.checkers.budget import interruptible, pause_clock, resume_clock
-from splitbrain.checkers.jit.backend import Backend, Integers, Kernel
+from splitbrain.checkers.jit.python_backend import Backend, Integers, Kernel
 
 if TYPE_CHECKING:
     Words = array[int]

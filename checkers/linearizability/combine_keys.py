@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, one_line
-from splitbrain.checkers.linearizability.witness_batch import ValidKeys
+from splitbrain.checkers.linearizability.witness_batch_replay import ValidKeys
 from splitbrain.checkers.result import Result, Verdict, Violation, merge, valid_reason
 
 

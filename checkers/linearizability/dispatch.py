@@ -1,6 +1,6 @@
 """The engines, and the order in which they are tried. Only this module chooses an engine by name.
 
-Each engine has one entry point, which returns a decision, or None if it cannot decide. `check`
+Each engine has one entry point, which returns a decision, or None if it cannot decide. `verify_decisions`
 verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
@@ -14,26 +14,26 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.arrays import select_indexes
+from splitbrain.checkers.history.columnar.bulk_array_helpers import select_indexes
 from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS
+from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability import completion_order as completion_order
-from splitbrain.checkers.linearizability import witness
+from splitbrain.checkers.linearizability import witness_replay
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
-from splitbrain.checkers.linearizability.greedy import GreedyLinearizer, is_highly_concurrent
+from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer, is_highly_concurrent
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
+from splitbrain.checkers.models.error_reporting_wrapper import is_built_in
 from splitbrain.checkers.models.queues import QUEUES
-from splitbrain.checkers.models.validation import is_built_in
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
+    from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
 
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200
@@ -67,9 +67,11 @@ def _run_sequential(problem: Problem) -> Decision | None:
 
 def _run_versions(problem: Problem) -> Decision | None:
     """Decide a register history from the versions in its replies, or return None if they do not suffice."""
-    from splitbrain.checkers.linearizability.register import versions
+    from splitbrain.checkers.linearizability.register import version_order
 
-    return _decide_on_relevant(problem, lambda operations: versions.decide(operations, problem.model, problem.backend))
+    return _decide_on_relevant(
+        problem, lambda operations: version_order.decide(operations, problem.model, problem.backend)
+    )
 
 
 def _run_register(problem: Problem) -> Decision | None:
@@ -92,7 +94,7 @@ def _run_likely_order(problem: Problem) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
         operations = list(relevant)
         order = model.likely_order(operations) if meter.read_clock() else None
-        if order is None or witness.replay(order, operations, model, meter.part()) is not None:
+        if order is None or witness_replay.replay(order, operations, model, meter.part()) is not None:
             return None
         index_of = {op.call_rank: index for index, op in enumerate(interruptible(operations))}
         indexes = [index_of[op.call_rank] for op in interruptible(order)]

@@ -3,7 +3,8 @@
 - The model's rules (`find_anomaly`) may name operations that contradict each other.
 - An operation may be illegal in every reachable state.
 - A part of the history may not be linearizable. Parts are made by deletions that preserve linearizability: each
-  projection of the state, and each segment between two blind writes at which the history can be cut (see `cuts`).
+  projection of the state, and each segment between two blind writes at which the history can be cut (see
+  `blind_write_cuts`).
 
 The work is bounded, so that it is small compared with a hard search. Long histories are left to the search.
 """
@@ -14,8 +15,8 @@ from collections.abc import Callable, Iterator
 from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import Columns
+from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model

@@ -12,8 +12,8 @@ from math import isfinite
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.find_stale_reads import FindAnomaly
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.stale_reads import FindAnomaly
 
 MAX_EXACT_DIGITS = 14  # a float with more digits is treated as the result of arithmetic, not as a decimal literal
 SMALLEST_UNIT, MAX_ROUNDING_ERROR = Fraction(1, 10**4), Fraction(1, 10**6)

@@ -6,10 +6,10 @@ from heapq import heappop, heappush
 from itertools import accumulate
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.values import PLAIN
+from splitbrain.checkers.models.find_stale_reads import FindAnomaly
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.stale_reads import FindAnomaly
 
 
 def counter(initial: object = None) -> Model:

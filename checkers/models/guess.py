@@ -9,13 +9,13 @@ from itertools import islice
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import READ_OPERATIONS
+from splitbrain.checkers.history.hashable_values import Map
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import Map
+from splitbrain.checkers.models.find_mistyped_replies import NULL, type_of
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
 from splitbrain.checkers.models.normalize_replies import DELETES, parse_token
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
-from splitbrain.checkers.models.type_mismatch import NULL, type_of
 
 Operations = Sequence[Operation]
 MODEL_HINT = "name one with --model"

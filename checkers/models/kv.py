@@ -8,11 +8,11 @@ from itertools import pairwise
 from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.models.hints import string_satisfiable
+from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, freeze_initial
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
+from splitbrain.checkers.models.shared_model_hooks import string_satisfiable
 
 GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append"})
 

@@ -16,8 +16,8 @@ from functools import wraps
 from typing import Any, Final, NamedTuple
 from warnings import warn
 
+from splitbrain.checkers.history.hashable_values import NotAValueError, freeze
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import NotAValueError, freeze
 
 State = Hashable
 
@@ -157,8 +157,8 @@ class Model(Hints):
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
     """Set by `projected`: the name of the projection, in a tuple."""
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
-    """The model as first constructed. `dataclasses.replace` copies this field, which lets `validation` detect inherited
-    hints that may not hold for the modified model.
+    """The model as first constructed. `dataclasses.replace` copies this field, which lets `error_reporting_wrapper`
+    detect inherited hints that may not hold for the modified model.
     """
 
     def __post_init__(self) -> None:

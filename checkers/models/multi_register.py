@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, Projections, State, freeze_initial
 from splitbrain.checkers.models.registers import cas_register
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
 
 Predicate = Callable[[Operation], bool]
 Effects = dict[State, tuple[State | UnsetType, State | UnsetType]]

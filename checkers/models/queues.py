@@ -6,10 +6,10 @@ from dataclasses import replace
 from numbers import Number
 from typing import Any, Final
 
+from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.models.hints import INSERTIONS, as_items, collection_satisfiable, queue_values_of
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, freeze_initial
+from splitbrain.checkers.models.shared_model_hooks import INSERTIONS, as_items, collection_satisfiable, queue_values_of
 
 QUEUES: Final = ("queue", "stack", "priority-queue", "unordered-queue")
 Values = tuple[Any, ...]

@@ -6,8 +6,8 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.stale_reads import Observation, Update, stale_read_finder
 
 READS = frozenset({"read"})
 WRITES = frozenset({"write"})

@@ -5,26 +5,30 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
-from splitbrain.checkers.models.hints import (
+from splitbrain.checkers.models.find_stale_reads import (
+    FindAnomaly,
+    Observation,
+    StaleObservation,
+    Update,
+    find_stale_observations,
+)
+from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, freeze_initial
+from splitbrain.checkers.models.set_contains_checker import (
+    find_membership_anomaly,
+    order_by_elements,
+    parse_contains_result,
+)
+from splitbrain.checkers.models.shared_model_hooks import (
     ElementPair,
     RemovalIndex,
     as_elements,
     collection_satisfiable,
     element_projections,
     find_duplicate,
-)
-from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, freeze_initial
-from splitbrain.checkers.models.set_membership import find_membership_anomaly, order_by_elements, parse_contains_result
-from splitbrain.checkers.models.stale_reads import (
-    FindAnomaly,
-    Observation,
-    StaleObservation,
-    Update,
-    find_stale_observations,
 )
 
 READS = frozenset({"contains", "read"})
@@ -68,7 +72,7 @@ def is_legal_read(read: Operation, members: Set[State]) -> bool:
 #
 # An element is certainly present from the return of an `add` during which no `remove` of it was pending, until the next
 # `remove` of it is called. A read that lies within that interval must contain the element. Conversely, every element of
-# a read must have been added, by the rule in `checkers.models.stale_reads`, and no read may list an element twice.
+# a read must have been added, by the rule in `checkers.models.find_stale_reads`, and no read may list an element twice.
 # Contradictions between several reads of a grow-only set are left to `find_order_anomaly`.
 
 ABSENT, PRESENT = 0, 1

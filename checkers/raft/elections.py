@@ -4,7 +4,7 @@ import msgspec
 
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.entries import TermStarts
-from splitbrain.checkers.raft.trace import Record
+from splitbrain.checkers.raft.trace_reader import Record
 from splitbrain.checkers.raft.violations import Finding
 
 

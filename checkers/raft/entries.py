@@ -5,7 +5,7 @@ Memory grows with the number of terms, and with the number of entries that some 
 
 from array import array
 
-from splitbrain.checkers.raft.trace import TraceError
+from splitbrain.checkers.raft.trace_reader import TraceError
 
 _MAX_INDEX_GAP = 1 << 20
 _PRUNE_BATCH_SIZE = 1 << 16

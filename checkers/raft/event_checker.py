@@ -8,8 +8,8 @@ from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.elections import Elections
 from splitbrain.checkers.raft.entries import TermStarts
 from splitbrain.checkers.raft.replication import Replication
-from splitbrain.checkers.raft.state_machine import StateMachines
-from splitbrain.checkers.raft.trace import Batch, Record, TraceError
+from splitbrain.checkers.raft.state_machine_rules import StateMachines
+from splitbrain.checkers.raft.trace_reader import Batch, Record, TraceError
 from splitbrain.checkers.raft.violations import Finding
 
 _KINDS_WITH_COMMITTED_ENTRY = ("commit", "snapshot_install")

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from splitbrain.checkers.raft.trace import Batch
+from splitbrain.checkers.raft.trace_reader import Batch
 from splitbrain.checkers.raft.violations import Finding
 
 _EXPECTED_KINDS: Mapping[str, tuple[Finding, ...]] = {

@@ -14,7 +14,7 @@ from splitbrain.checkers.linearizability.counterexample.value_graph import (
 )
 from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, Drawing, draw_counterexample, escape
-from splitbrain.checkers.svg.cycle import render_cycle_svg
+from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg
 
 if TYPE_CHECKING:
     import networkx as nx

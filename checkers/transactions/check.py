@@ -12,14 +12,15 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import OK
-from splitbrain.checkers.jit.backend import Backend, Integers
 from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS, get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
-from splitbrain.checkers.models.type_mismatch import MistypedReply
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
-from splitbrain.checkers.transactions.anomalies import ProofBuilder, explain_corrupt_read
+from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
+from splitbrain.checkers.transactions.integer_encoding import Transactions, require_budget
 from splitbrain.checkers.transactions.kernels.dependencies import RW
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,
@@ -29,7 +30,6 @@ from splitbrain.checkers.transactions.levels import (
     Level,
     get_level,
 )
-from splitbrain.checkers.transactions.table import Transactions, require_budget
 
 ENGINE = "transactions"
 SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget of the search, for each level
@@ -128,7 +128,7 @@ class _LevelChecker:
         # In a serial order, appends that no transaction read may come in any order.
         must_order_writes = level.snapshots if self._transactions.table.are_lists else level.last_kind == RW
         if self._is_undecided(level) and must_order_writes:
-            from splitbrain.checkers.transactions.version_order import VersionOrderSearch
+            from splitbrain.checkers.transactions.version_order_search import VersionOrderSearch
 
             if cycles := VersionOrderSearch(graph, self._create_search_meter(level)).find_unavoidable_cycles():
                 self._anomalies.append(self._proofs.explain_cases(cycles))

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.transactions.integer_encoding import Transactions
 from splitbrain.checkers.transactions.kernels import cycles, replay
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link
-from splitbrain.checkers.transactions.table import Transactions
 
 _EDGES_PER_TRANSACTION = 4  # besides its dependencies
 _BASE_BUDGET, _BUDGET_PER_EDGE = 3_000_000, 20  # edges to follow in the search for a shorter cycle

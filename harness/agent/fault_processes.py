@@ -17,7 +17,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from .nfqueue import PacketQueue
-from .process import Process
+from .pid_file_process import Process
 from .systemd_service import open_node_process
 from .traffic_shaping import Traffic
 

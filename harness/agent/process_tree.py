@@ -14,8 +14,8 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from .measurements import ProcessExit
-from .process import Process, ProcessState, descendants, read_process_state
+from .fault_measurements import ProcessExit
+from .pid_file_process import Process, ProcessState, descendants, read_process_state
 
 _SUPERVISOR_SCRIPT = Path(__file__).with_name("supervisor.py")
 _DEADLINE_S = 10.0

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from .process import ProcessError, ProcessState, read_process_state, wait_until
+from .pid_file_process import ProcessError, ProcessState, read_process_state, wait_until
 from .process_tree import NodeProcess, NodeTree
 
 _DEADLINE_S = 30.0

@@ -17,10 +17,10 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.expand_plan import select_shard
 from splitbrain.harness.campaign.gate import PlannedRuns
+from splitbrain.harness.catalogue.build_and_verify_row import RunRecord, find_missing_file, parse_run_name, read_record
 from splitbrain.harness.catalogue.cells import Job
 from splitbrain.harness.catalogue.legacy_names import upgrade_text
 from splitbrain.harness.catalogue.row import Row, count_outcomes
-from splitbrain.harness.catalogue.row_builder import RunRecord, find_missing_file, parse_run_name, read_record
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import save, sync
 from splitbrain.harness.untrusted_files import BadRecord, Count, Integer

@@ -14,7 +14,7 @@ from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
 from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION

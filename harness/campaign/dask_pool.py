@@ -20,17 +20,17 @@ import msgspec
 from distributed import Client, Future, as_completed, get_worker
 from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
-from splitbrain.harness.campaign.pool import RunLimits, Task, run_task
-from splitbrain.harness.campaign.processes import ChildProcesses
+from splitbrain.harness.campaign.forked_processes import ChildProcesses
+from splitbrain.harness.campaign.local_pool import RunLimits, Task, run_task
 from splitbrain.harness.campaign.retention import RESULT_FILES
+from splitbrain.harness.catalogue.build_and_verify_row import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.catalogue.campaign_run_records import Assignment
 from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.catalogue.row_builder import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.run import check_progress
-from splitbrain.harness.run.check_progress import CheckState
+from splitbrain.harness.run import check_state_file
+from splitbrain.harness.run.check_state_file import CheckState
 from splitbrain.harness.store import CHECK_STATE, save
 from splitbrain.harness.version import VERSION
 
@@ -184,7 +184,7 @@ def _fetch_run(task: Task, future: Future, client: Client) -> Row:
 def _record_violation(task: Task, row: Row) -> None:
     """Mark a failed run in `check.state`, so that it is not repeated on resume even if its files cannot be saved."""
     if row.verdict is Outcome.INVALID or row.may_hide_failure:
-        check_progress.write(task.run, CheckState.VIOLATION)
+        check_state_file.write(task.run, CheckState.VIOLATION)
 
 
 def _write_returned_file(run: Path, name: str, content: bytes) -> None:

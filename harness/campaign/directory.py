@@ -38,7 +38,7 @@ from splitbrain.harness.catalogue.campaign_run_records import Assignment, NameOr
 from splitbrain.harness.catalogue.cells import Cell, Job
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
-from splitbrain.harness.run import check_progress
+from splitbrain.harness.run import check_state_file
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
@@ -203,7 +203,7 @@ class CampaignDirectory:
             remove_draft(draft)
             draft.mkdir()
             save(draft / "job.json", assignment)
-            check_progress.reserve(draft)
+            check_state_file.reserve(draft)
             draft.rename(path)
         except OSError as error:
             raise EnvironmentFailure(f"{path} cannot be created: {error.strerror}") from error

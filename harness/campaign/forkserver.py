@@ -10,7 +10,7 @@ then, so its process id cannot be reused.
 However the campaign's process ends, the kernel closes the socket and the server exits. However the server ends, the
 kernel sends SIGTERM to its run (prctl(2), PR_SET_PDEATHSIG), which then tears down its nodes.
 
-`processes` implements the other end of the socket, and `pool` enforces time limits.
+`forked_processes` implements the other end of the socket, and `local_pool` enforces time limits.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PRELOADED_MODULES = (
     "splitbrain.harness.commands.run",
     "splitbrain.harness.workloads.register",
     "splitbrain.checkers.api",
-    "splitbrain.checkers.linearizability.register.versions",
+    "splitbrain.checkers.linearizability.register.version_order",
     "splitbrain.checkers.linearizability.wing_gong",
 )
 """Together these import everything that a simulated run needs. They start no threads, which would not survive a fork.

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import ARTEFACT, RESULTS
 
 _TIMEOUT_S = 60.0

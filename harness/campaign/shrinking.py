@@ -14,10 +14,10 @@ from splitbrain.harness.campaign import safe_deletion
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
+from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.gate import FailureGroup, group_failures
+from splitbrain.harness.campaign.local_pool import terminate_process
 from splitbrain.harness.campaign.plan import Plan
-from splitbrain.harness.campaign.pool import terminate_process
-from splitbrain.harness.campaign.processes import ChildProcesses
 from splitbrain.harness.catalogue.saved_run import read_json
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say

@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.checkers import formats
 from splitbrain.checkers.client_metrics import FaultPeriod, Statistics, statistics
-from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
@@ -25,10 +25,10 @@ from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.catalogue.row import Outcome
 from splitbrain.harness.environments.base import Node, Origin, Pair
 from splitbrain.harness.errors import OUT_OF_MEMORY
+from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault_results import FaultRow
 from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
-from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer
 

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.arguments import Argument, Flag
-from splitbrain.harness.commands.console.parameters import (
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.option_flags import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
@@ -159,7 +159,7 @@ def _create_gate_runner(
 
 def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignDirectory | None = None) -> None:
     """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer."""
-    from splitbrain.harness.campaign.prune import prune_store
+    from splitbrain.harness.campaign.prune_store import prune_store
 
     def step() -> None:
         pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=current.path if current else None)
@@ -221,7 +221,7 @@ def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
 def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) -> Executor:
     """Return the executor for `--engine`: a local process pool or Dask. Raises `UsageError` for invalid options."""
     if name == "pool":
-        from splitbrain.harness.campaign.pool import run_all
+        from splitbrain.harness.campaign.local_pool import run_all
 
         return lambda tasks: run_all(tasks, plan.parallelism)
     if name != "dask":

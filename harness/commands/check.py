@@ -19,13 +19,13 @@ from msgspec.structs import replace
 from splitbrain import checkers
 from splitbrain.checkers import Budget, HistoryError, ModelError, Result, Verdict, formats, models
 from splitbrain.checkers.budget import BudgetExceededError, Meter
-from splitbrain.checkers.formats.files import STANDARD_INPUT, resolve_history_path
+from splitbrain.checkers.formats.open_file import STANDARD_INPUT, resolve_history_path
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.inference.check import AUTO, ModelCheck
+from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
 from splitbrain.checkers.inference.init_option import InitialValue, parse_initial_value
 from splitbrain.checkers.result import Isolation
-from splitbrain.harness.commands import history_flags as flags
-from splitbrain.harness.commands.console.arguments import Argument, Flag
+from splitbrain.harness.commands import history_format_flags as flags
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal, one_line, printable
 from splitbrain.harness.commands.recorded_workload import (
     counts_versions,
@@ -280,7 +280,7 @@ def _check_with_deadline(request: FileCheck) -> FileResult:
     start, limit_s = time.perf_counter(), request.budget.seconds
     if limit_s is None:
         return _check_path(request)
-    from splitbrain.harness.commands.deadline import KilledError, call_with_deadline
+    from splitbrain.harness.commands.call_with_deadline import KilledError, call_with_deadline
 
     try:
         return call_with_deadline(limit_s + GRACE_S, lambda: _check_path(request))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.raft.invariants import TRACE
+from splitbrain.checkers.raft.check_traces import TRACE
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.catalogue.saved_run import read_results

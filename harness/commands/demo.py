@@ -9,9 +9,9 @@ from click.exceptions import Exit
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.arguments import Flag
+from splitbrain.harness.commands.console.command_builder import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
+from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.choose_environment import choose
 from splitbrain.harness.store import create_run_directory

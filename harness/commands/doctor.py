@@ -20,13 +20,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.agent.faketime import find_library
-from splitbrain.harness.commands.console.arguments import Flag
+from splitbrain.harness.commands.console.command_builder import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
-from splitbrain.harness.environments.docker.containers import run_labels
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
+from splitbrain.harness.environments.docker.run_resources import run_labels
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import choose_environment
 

@@ -1,4 +1,4 @@
-"""`splitbrain export`: write a run as a self-contained regression test (`harness.report.regression_test`)."""
+"""`splitbrain export`: write a run as a self-contained regression test (`harness.report.regression_test_source`)."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ import msgspec
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.harness import escape
-from splitbrain.harness.commands.console.arguments import Argument, Flag
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.regression_history import choose_history
-from splitbrain.harness.report.regression_test import (
+from splitbrain.harness.report.regression_test_input import choose_history
+from splitbrain.harness.report.regression_test_source import (
     render_recorded_test,
     render_simulated_test,
     render_transactions_test,

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.arguments import Argument, Flag
-from splitbrain.harness.commands.console.parameters import dataclass_parameters, with_parameters
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.option_flags import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
 

@@ -25,7 +25,7 @@ def read_recorded_isolation(path: Path, model: str) -> str | None:
     """Return the isolation level at which a recorded run was checked, or None if the path is no run of transactions."""
     if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
         return None
-    from splitbrain.harness.catalogue.isolation import read_isolation_level
+    from splitbrain.harness.catalogue.isolation_level import read_isolation_level
 
     return read_isolation_level(path)
 

@@ -14,10 +14,10 @@ from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.arguments import Argument, Flag
-from splitbrain.harness.commands.console.parameters import option_parameters, with_parameters
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.option_flags import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import clean_up_dead_runs, enter_namespace, execute, print_results
+from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.artefact import Artefact, OtherVersion, first_signature, read_artefact

@@ -7,8 +7,8 @@ import webbrowser
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.harness.commands import history_flags as flags
-from splitbrain.harness.commands.console.arguments import Argument, Flag
+from splitbrain.harness.commands import history_format_flags as flags
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
@@ -96,9 +96,9 @@ def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Pat
 def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) -> Path:
     """Write the HTML report of a campaign, and return its path. Raises `UsageError` if there is no such campaign."""
     from splitbrain.harness.campaign.find import find_campaign
-    from splitbrain.harness.catalogue import index as catalogue
-    from splitbrain.harness.report.campaign_history import load_campaign_history
+    from splitbrain.harness.catalogue import sqlite_index as catalogue
     from splitbrain.harness.report.campaign_page import render_campaign_page
+    from splitbrain.harness.report.earlier_campaigns import load_campaign_history
 
     try:
         campaign = find_campaign(store, name)

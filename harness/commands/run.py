@@ -8,10 +8,10 @@ from typing import Annotated, Any
 
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.arguments import Flag
-from splitbrain.harness.commands.console.parameters import option_parameters, with_parameters
+from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.option_flags import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.run_common import (
+from splitbrain.harness.commands.execute_and_print import (
     clean_up_dead_runs,
     enter_namespace,
     execute,

@@ -1,4 +1,4 @@
-"""`splitbrain runs` lists runs; `splitbrain show` shows one run or a campaign's report."""
+"""`splitbrain runs`: list the stored runs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.catalogue.parse_time import parse_time
-from splitbrain.harness.commands.console.arguments import Argument, Flag
+from splitbrain.harness.commands.console.command_builder import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 
@@ -35,8 +35,8 @@ def runs_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """List runs, the newest first."""
-    from splitbrain.harness.catalogue.index import Filter, open_catalogue
     from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
+    from splitbrain.harness.catalogue.sqlite_index import Filter, open_catalogue
     from splitbrain.harness.environments import ENVIRONMENTS
 
     terminal = Terminal(json)
@@ -60,27 +60,6 @@ def runs_command(
         _print_runs(rows, counts, terminal)
 
 
-def show_command(
-    run: Annotated[str, Argument(help="A run or a campaign, by path or by name in the store.")],
-    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
-    json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
-) -> None:
-    """Show a summary of one run, or the report of a campaign."""
-    from splitbrain.harness.catalogue.row_builder import read_run_row
-    from splitbrain.harness.catalogue.saved_run import read_results
-    from splitbrain.harness.report.stored_runs_text import render_run_details
-
-    terminal = Terminal(json)
-    path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
-    if path is not None and (row := read_run_row(path.parent.parent, path)) is not None:
-        if json:
-            terminal.document(row)
-        else:
-            terminal.lines(render_run_details(path.parent.parent, row, read_results(path)))
-        return
-    _show_campaign(run, path, store, terminal)
-
-
 def _validate_choices(option: str, values: Iterable[str], allowed: Collection[str]) -> list[str]:
     """Return the words, stripped. Raises `UsageError` if one is not allowed."""
     words = [word.strip() for word in values]
@@ -94,25 +73,3 @@ def _print_runs(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> 
 
     terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
     terminal.lines([format_counts(counts, len(rows))])
-
-
-def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
-    from splitbrain.harness import untrusted_files
-    from splitbrain.harness.campaign.audit import Summary, audit_campaign
-    from splitbrain.harness.campaign.find import find_campaign, list_campaigns
-    from splitbrain.harness.escape import lines, short
-
-    is_path = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
-    if not is_path and not list_campaigns(store, text):
-        raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
-    campaign = find_campaign(store, text)
-    audit = audit_campaign(campaign)
-    if not (audit.planned.finished and campaign.report.exists()):
-        resume_command = campaign.definition().resume_command(campaign.path)
-        raise UsageError(f"{campaign.path}: it has not ended yet; continue it with {resume_command}")
-    if terminal.json:
-        terminal.document(untrusted_files.load(campaign.summary, Summary))
-    else:
-        terminal.lines(lines(untrusted_files.read(campaign.report).decode(errors="replace")))
-    for line in audit.planned.missing:
-        terminal.say(f"missing: {short(line)}")

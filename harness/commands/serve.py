@@ -8,7 +8,7 @@ import webbrowser
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.arguments import Flag
+from splitbrain.harness.commands.console.command_builder import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 

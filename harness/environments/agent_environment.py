@@ -20,12 +20,13 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
+from splitbrain.harness.agent.fault_measurements import KINDS, Listener, ProcessExit
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
-from splitbrain.harness.agent.measurements import KINDS, Listener, ProcessExit
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments import clock_option
-from splitbrain.harness.environments.address_book import AddressBook
-from splitbrain.harness.environments.agent_link import AgentLink, Channel
+from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
+from splitbrain.harness.environments.asyncio_helpers import gather_all
+from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -38,11 +39,10 @@ from splitbrain.harness.environments.base import (
     PacketFilter,
     Pair,
 )
-from splitbrain.harness.environments.concurrency import gather_all
-from splitbrain.harness.environments.members import Members, next_member_name
+from splitbrain.harness.environments.cluster_members import Members, next_member_name
+from splitbrain.harness.environments.framed_tcp import connect
+from splitbrain.harness.environments.node_addresses import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.environments.realtime import AsyncioRuntime
-from splitbrain.harness.environments.tcp import connect
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 
@@ -91,7 +91,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     ) -> None:
         """`disk_megabytes` is the size of a tmpfs for each node's data, which a fault may fill.
 
-        Without it, the node's file layer simulates a full disk. `clock` is one of `faketime.CLOCKS`.
+        Without it, the node's file layer simulates a full disk. `clock` is one of `clock_option.CLOCKS`.
         """
         AsyncioRuntime.__init__(self)
         Environment.__init__(self, nodes, say)

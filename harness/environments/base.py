@@ -24,7 +24,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import Listener, Measurement, ProcessExit
+from splitbrain.harness.agent.fault_measurements import Listener, Measurement, ProcessExit
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.fault_settings import Capability as Capability
 from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
@@ -268,8 +268,8 @@ class FaultActions(Runtime):
         """Drop all packets between the node and its peers, independently of the grudge; None removes the isolation."""
         raise EnvironmentFailure(f"{node}: cannot be isolated here")
 
-    async def replay(self, node: Node, within_s: float) -> bool:
-        """Redeliver old packets from peers and clients to the node. Return whether there were any to redeliver."""
+    async def redeliver_packets(self, node: Node, within_s: float) -> bool:
+        """Redeliver old packets to the node at random times within `within_s`. Return whether there were any."""
         raise EnvironmentFailure(f"{node}: packets cannot be replayed here")
 
     @abstractmethod

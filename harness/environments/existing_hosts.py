@@ -7,7 +7,7 @@ from typing import Final
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import hosts_option as containers
-from splitbrain.harness.environments.ssh import hosts as machines
+from splitbrain.harness.environments.ssh import hosts_option as machines
 from splitbrain.harness.errors import UsageError
 
 _HOST_PARSERS: Final[Mapping[str, tuple[Callable[[str], tuple[Node, ...]], str]]] = {

@@ -1,6 +1,7 @@
 """The `local` environment: nodes are processes of this machine, in a private namespace (`namespace.reexecute`).
 
-Each node, with its agent, has a network namespace of its own in there (`node_networks`), so it can run any program.
+Each node, with its agent, has a network namespace of its own in there (`node_network_namespaces`), so it can run any
+program.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from typing import ClassVar
 
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
-from splitbrain.harness.environments.agent_link import Channel
+from splitbrain.harness.environments.agent_rpc_client import Channel
+from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.concurrency import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.environments.node_networks import NodeNetworks
+from splitbrain.harness.environments.node_network_namespaces import NodeNetworks
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
@@ -165,7 +166,7 @@ class LocalEnvironment(AgentEnvironment):
 
 
 class PipeChannel:
-    """The stdin and stdout of an agent that is a child of this process; see `agent_link.Channel`."""
+    """The stdin and stdout of an agent that is a child of this process; see `agent_rpc_client.Channel`."""
 
     def __init__(self, command: list[str], log: Path) -> None:
         with log.open("ab") as errors:

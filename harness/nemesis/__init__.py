@@ -8,7 +8,7 @@ from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.client_partition import ClientsFault
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.disk import DiskFault
-from splitbrain.harness.nemesis.faults.events import EventFault
+from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
 from splitbrain.harness.nemesis.faults.kill import KillFault
 from splitbrain.harness.nemesis.faults.leader_transfer import TransferFault
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
@@ -16,8 +16,8 @@ from splitbrain.harness.nemesis.faults.memory import MemoryFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.faults.pause import PauseFault
-from splitbrain.harness.nemesis.faults.restart import RestartFault
-from splitbrain.harness.nemesis.faults.slow import SlowFault
+from splitbrain.harness.nemesis.faults.slow_node import SlowFault
+from splitbrain.harness.nemesis.faults.trace_triggered import EventFault
 
 _FAULT_CLASSES = (
     PartitionFault,

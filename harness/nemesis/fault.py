@@ -16,10 +16,10 @@ from typing import ClassVar, Self
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import Listener, PortUse
+from splitbrain.harness.agent.fault_measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation, PacketFilter, Pair
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.parameters import Parameter
+from splitbrain.harness.nemesis.parameter_units import Parameter
 from splitbrain.harness.nemesis.record import STILL_SERVED_BY, Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, ClusterView
 from splitbrain.harness.systems.cluster import ClusterObservation

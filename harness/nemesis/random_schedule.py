@@ -26,6 +26,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.nemesis_option import RecurringFault
 from splitbrain.harness.nemesis.record import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -37,7 +38,6 @@ from splitbrain.harness.nemesis.record import (
     start_operation,
     stop_operation,
 )
-from splitbrain.harness.nemesis.specs import RecurringFault
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 
 MAX_EXTENSION_S: Final = 10.0

@@ -6,7 +6,7 @@ from collections import deque
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
-from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
+from splitbrain.harness.nemesis.faults.trace_triggered import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
 
 _MAX_DELAY_S = 0.002

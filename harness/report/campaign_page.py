@@ -14,9 +14,9 @@ from splitbrain.harness.campaign.compare import compare_campaigns, find_repeated
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, evaluate_gate
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import shell
-from splitbrain.harness.report.campaign_history import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign_text import explain_verdict
-from splitbrain.harness.report.html import (
+from splitbrain.harness.report.earlier_campaigns import CampaignHistory, describe_first_bad_version
+from splitbrain.harness.report.html_helpers import (
     Table,
     escape_html,
     render_commands,
@@ -25,8 +25,14 @@ from splitbrain.harness.report.html import (
     render_table,
     render_table_section,
 )
-from splitbrain.harness.report.matrix import find_varied_axes, format_axes, render_marks, render_matrix, render_trend
 from splitbrain.harness.report.shrink_text import render_shrunk_run
+from splitbrain.harness.report.verdict_charts import (
+    find_varied_axes,
+    format_axes,
+    render_marks,
+    render_matrix,
+    render_trend,
+)
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 

@@ -15,7 +15,7 @@ from splitbrain.harness.campaign.baseline import EMPTY_BASELINE, Baseline
 from splitbrain.harness.campaign.gate import Finding, GateDecision
 from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import xml as _text
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 
 
 def render_junit(

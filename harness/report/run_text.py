@@ -9,9 +9,9 @@ from typing import Protocol
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test, replay_command, user_code_flags
@@ -75,7 +75,7 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
 
 def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
     """Return the timeline of a failed run under a title, or nothing if the run did not fail."""
-    from splitbrain.harness.run.timeline import timeline  # imported late, since valid runs do not need it
+    from splitbrain.harness.run.failure_timeline import timeline  # imported late, since valid runs do not need it
 
     entries = timeline(run, signature)
     return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
@@ -86,7 +86,7 @@ def _short_timeline_lines(run: Path, max_lines: int) -> list[str]:
 
     Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
     """
-    from splitbrain.harness.run.timeline import timeline
+    from splitbrain.harness.run.failure_timeline import timeline
 
     entries = timeline(run)
     if len(entries) < max_lines:

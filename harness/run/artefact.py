@@ -13,14 +13,14 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.failure_signature import Signature, signature_of
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.signature import Signature, signature_of
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import BadRecord, Integer, SchemaMismatch

@@ -9,8 +9,8 @@ import msgspec
 
 from splitbrain.checkers.result import Isolation, Verdict
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
+from splitbrain.harness.failure_signature import Identity
 from splitbrain.harness.run.violation import AnyViolation, DescribedViolation, LivenessViolation
-from splitbrain.harness.signature import Identity
 
 
 class Failure(msgspec.Struct, frozen=True):

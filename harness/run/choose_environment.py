@@ -88,7 +88,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
         return LocalEnvironment(test.nodes, say, system, directory, disk_megabytes, test.clock)
     if test.environment == "ssh":
         from splitbrain.harness.environments.ssh.environment import SshEnvironment
-        from splitbrain.harness.environments.ssh.hosts import parse_ssh_hosts
+        from splitbrain.harness.environments.ssh.hosts_option import parse_ssh_hosts
 
         return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
     if not system.supports_simulation:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.anomalies.legacy_rule import legacy_rule
+from splitbrain.checkers.anomalies.legacy_rule_and_shape import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count
@@ -16,10 +16,10 @@ from splitbrain.checkers.linearizability.counterexample.serialize import seriali
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
+from splitbrain.harness.failure_signature import Identity, plain_words
 from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation import DescribedViolation
-from splitbrain.harness.signature import Identity, plain_words
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test
 
@@ -100,7 +100,7 @@ def _find_failures(result: Result, history: History, search: _SearchContext) -> 
 
 def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failure], bool]:
     """Return the linearizability violations on all keys, and whether the search finished."""
-    from splitbrain.checkers.all_violations import find_all_violations  # valid runs do not need it
+    from splitbrain.checkers.distinct_violations import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
     # A reason that counts only the keys up to the first violation is outdated, now that all have been checked.

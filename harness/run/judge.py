@@ -12,15 +12,15 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
-from splitbrain.checkers.raft.invariants import check_invariants
+from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
+from splitbrain.harness.nemesis.nemesis_option import is_skipped
 from splitbrain.harness.nemesis.record import describe_missed_processes, recorded_faults, unproved_nodes
-from splitbrain.harness.nemesis.specs import is_skipped
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
-from splitbrain.harness.run.client_errors import ErrorShare, error_shares
+from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits
 from splitbrain.harness.run.outside_interference import find_never_answered, has_served_before_faults

@@ -16,13 +16,13 @@ from typing import BinaryIO
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.confidence import upper_bound
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.escape import short
+from splitbrain.harness.failure_rate_bound import upper_bound
+from splitbrain.harness.failure_signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run.artefact import Artefact, first_signature
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test, with_schedule
 from splitbrain.harness.untrusted_files import BadRecord, require_file

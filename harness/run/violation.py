@@ -12,13 +12,13 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.checkers.raft.invariants import InvariantViolation
+from splitbrain.checkers.raft.check_traces import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
-from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.agent.fault_measurements import ProcessExit
+from splitbrain.harness.failure_signature import Identity
 from splitbrain.harness.legacy_signatures import without_details
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import Stall
-from splitbrain.harness.signature import Identity
 from splitbrain.harness.systems.base import Problem
 
 MAX_STORED_KEYS = 100

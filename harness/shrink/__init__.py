@@ -2,7 +2,7 @@
 
     original_run -> search -> candidates, edits -> worker_pool -> attempt -> summary
 
-`search` decides what to try next. `candidates` generates short tests from the recorded faults, and `edits` makes a
-failing test smaller; both are pure. `attempt` runs and checks one candidate, and `worker_pool` runs attempts in
-parallel within the CPU budget.
+`search` decides what to try next. `random_candidates` generates short tests from the recorded faults, and
+`smaller_variants` makes a failing test smaller; both are pure. `attempt` runs and checks one candidate, and
+`worker_pool` runs attempts in parallel within the CPU budget.
 """

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.catalogue.saved_run import load_results
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.generator.scheduled import ScheduledOperation
-from splitbrain.harness.run import timeline
+from splitbrain.harness.run import failure_timeline
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.launcher import run_test
 from splitbrain.harness.run.replay import find_recurrence
-from splitbrain.harness.shrink import edits
+from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.summary import Size
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test, validate_test
 
@@ -78,8 +78,8 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | N
             return None
         if hurry and results.checks["recovery"].verdict is not Verdict.VALID:
             return try_candidate(target, test, hurry=False)
-        explicit_test = edits.make_explicit(test, read_artefact(run).schedule, issued)
-        at_ns, leader = violation_ns(run, target), timeline.first_leader(run)
+        explicit_test = smaller_variants.make_explicit(test, read_artefact(run).schedule, issued)
+        at_ns, leader = violation_ns(run, target), failure_timeline.first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     return Failure(test, explicit_test, size, at_ns, leader, _find_caveat(test, results), time.process_time() - began_s)
@@ -88,15 +88,15 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | N
 def violation_ns(run: Path, target: Target) -> int | None:
     """Return the time of a run's violation, relative to the start of its schedule. Raises `BadRecord`."""
     results = load_results(run)
-    at_s = timeline.violation_s(results.with_failure_first(target.signature), target.signature.checker)
+    at_s = failure_timeline.violation_s(results.with_failure_first(target.signature), target.signature.checker)
     return None if at_s is None else int(min(max(at_s * 1e9 - (results.began_ns or 0), 0), 1e18))
 
 
 def first_leader(test: Test) -> str | None:
     """Return the node that leads when the test begins."""
     with tempfile.TemporaryDirectory() as scratch:
-        _simulate(edits.with_faults(replace(test, operations=()), (), 1), Path(scratch))
-        return timeline.first_leader(Path(scratch))
+        _simulate(smaller_variants.with_faults(replace(test, operations=()), (), 1), Path(scratch))
+        return failure_timeline.first_leader(Path(scratch))
 
 
 def _find_caveat(test: Test, results: Results) -> str | None:

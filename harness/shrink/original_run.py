@@ -16,7 +16,7 @@ from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.artefact import Artefact, read_artefact
 from splitbrain.harness.run.replay import build_replay_test
-from splitbrain.harness.shrink import edits
+from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.systems import can_simulate
@@ -74,11 +74,19 @@ def read_original(
     operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
     if recorded.environment != SimEnvironment.name:
-        windows = edits.clear_targets(filter(_can_be_simulated, artefact.schedule))
-        return Original(target, size, edits.with_faults(test, windows), at_ns, ())
+        windows = smaller_variants.clear_targets(filter(_can_be_simulated, artefact.schedule))
+        return Original(target, size, smaller_variants.with_faults(test, windows), at_ns, ())
     prefix = []
-    if at_ns is not None and not test.operations and (end_ns := at_ns + 500 * edits.MS) < edits.limit_ns(test):
-        prefix = [edits.with_faults(test, [window for window in artefact.schedule if window.begin_ns < end_ns], end_ns)]
+    if (
+        at_ns is not None
+        and not test.operations
+        and (end_ns := at_ns + 500 * smaller_variants.MS) < smaller_variants.limit_ns(test)
+    ):
+        prefix = [
+            smaller_variants.with_faults(
+                test, [window for window in artefact.schedule if window.begin_ns < end_ns], end_ns
+            )
+        ]
     scheduled = test if test.schedule is not None else with_schedule(test, artefact.schedule)
     return Original(target, size, scheduled, at_ns, (*prefix, scheduled, test))
 

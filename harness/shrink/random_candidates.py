@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.faults.events import COMMON_EVENT
+from splitbrain.harness.nemesis.faults.trace_triggered import COMMON_EVENT
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
-from splitbrain.harness.shrink.edits import MS, clear_targets, is_closing, limit_ns, with_faults
+from splitbrain.harness.shrink.smaller_variants import MS, clear_targets, is_closing, limit_ns, with_faults
 from splitbrain.harness.test import Test, node_names
 
 MIN_NODES = 3

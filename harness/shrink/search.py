@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.shrink import edits
+from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Failure, first_leader, try_candidate
 from splitbrain.harness.shrink.original_run import Original
 from splitbrain.harness.shrink.random_candidates import MIN_NODES, generate_candidate
@@ -145,7 +145,7 @@ class Search:
 
     def _reruns(self, recorded: Test) -> Iterator[Test]:
         """Yield the whole test with other seeds. Other nodes lead then, so the faults choose new targets."""
-        test = edits.with_faults(recorded, edits.clear_targets(recorded.schedule or ()))
+        test = smaller_variants.with_faults(recorded, smaller_variants.clear_targets(recorded.schedule or ()))
         return (replace(test, seed=self._random.randrange(1, 100_000)) for _ in count())
 
     # -- reducing it
@@ -154,20 +154,22 @@ class Search:
         """Apply each reduction step for as long as it helps, and repeat all steps until none does."""
         self._start_stage(seconds)
         steps: list[Step] = [
-            lambda current: edits.truncate(current.explicit_test, current.at_ns),
+            lambda current: smaller_variants.truncate(current.explicit_test, current.at_ns),
             lambda current: [current.explicit_test],
-            self._make_step(edits.fewer_keys),
-            self._make_step(edits.fewer_faults, seeds),
+            self._make_step(smaller_variants.fewer_keys),
+            self._make_step(smaller_variants.fewer_faults, seeds),
             partial(self._fewer_nodes, seeds),
-            self._make_step(edits.fewer_kinds),
-            self._make_step(edits.fewer_operations),
-            self._make_step(edits.simpler_operations),
-            self._make_step(edits.fewer_clients),
-            self._make_step(edits.fewer_settings),
-            self._make_step(edits.shorter_gaps),
-            self._make_step(edits.rounder_times),
+            self._make_step(smaller_variants.fewer_kinds),
+            self._make_step(smaller_variants.fewer_operations),
+            self._make_step(smaller_variants.simpler_operations),
+            self._make_step(smaller_variants.fewer_clients),
+            self._make_step(smaller_variants.fewer_settings),
+            self._make_step(smaller_variants.shorter_gaps),
+            self._make_step(smaller_variants.rounder_times),
             lambda current: (
-                self._make_step(edits.fewer_operations, seeds)(current) if _oversized_parts(current.size) else ()
+                self._make_step(smaller_variants.fewer_operations, seeds)(current)
+                if _oversized_parts(current.size)
+                else ()
             ),
         ]
         before = None
@@ -193,11 +195,14 @@ class Search:
         test = failure.explicit_test
         leader, *others = sorted(test.nodes, key=lambda node: node != failure.leader)
         for size in range(MIN_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
-            yield edits.restrict_to_nodes(test, test.nodes[:size])
-            for seed in islice(self._seeds_led_by("n1", edits.restrict_to_nodes(test, test.nodes[:size])), seeds):
+            yield smaller_variants.restrict_to_nodes(test, test.nodes[:size])
+            for seed in islice(
+                self._seeds_led_by("n1", smaller_variants.restrict_to_nodes(test, test.nodes[:size])), seeds
+            ):
                 for _ in range(4):
                     yield replace(
-                        edits.restrict_to_nodes(test, [leader, *self._random.sample(others, size - 1)]), seed=seed
+                        smaller_variants.restrict_to_nodes(test, [leader, *self._random.sample(others, size - 1)]),
+                        seed=seed,
                     )
 
     def _seeds_led_by(self, leader: str | None, test: Test) -> Iterator[int]:
@@ -217,7 +222,7 @@ class Search:
         end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
             best, has_redundant_fault, crashes = self.best, False, len(self._pool.problems)
-            for test in edits.without_each_fault(best.test):
+            for test in smaller_variants.without_each_fault(best.test):
                 call = partial(try_candidate, self._target, test, hurry=False)
                 (failure,) = self._pool.map([call], end_s - self._pool.cpu_s)
                 if self._pool.cpu_s >= end_s:

@@ -7,8 +7,8 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness.run.timeline import TimelineEntry
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.run.failure_timeline import TimelineEntry
 
 SUMMARY = "shrink.json"
 SHRUNK = "shrunk"

@@ -15,7 +15,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.judge import count_overlaps
-from splitbrain.harness.smoke_test.fixture import (
+from splitbrain.harness.smoke_test.shared_cluster import (
     CALL_TIMEOUT_S,
     Fixture,
     NotApplicable,
@@ -26,7 +26,7 @@ from splitbrain.harness.smoke_test.fixture import (
 )
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
-from splitbrain.harness.systems.user_client import UserClient
+from splitbrain.harness.systems.user_client_wrapper import UserClient
 from splitbrain.harness.workloads import WORKLOADS
 
 _ROUNDS = 3

@@ -13,10 +13,10 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.agent.fault_measurements import PortUse
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.smoke_test.fixture import Fixture, NotApplicable, StepFailed
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, NotApplicable, StepFailed
 
 _NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
 """Directories that nodes may write to, since they do not hold data."""

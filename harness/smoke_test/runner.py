@@ -19,9 +19,9 @@ from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.runner import Session
 from splitbrain.harness.smoke_test import client_steps, data_directory_step, node_steps
-from splitbrain.harness.smoke_test.fixture import Fixture, NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.systems.adapter_errors import BrokenClients
+from splitbrain.harness.systems.abort_on_adapter_bug import BrokenClients
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS

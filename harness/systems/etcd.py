@@ -12,7 +12,7 @@ from typing import ClassVar, TypeVar
 from msgspec import Struct, field, json
 
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems import cas_objects, transactions
+from splitbrain.harness.systems import cas_objects, transaction_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 from splitbrain.harness.systems.decode_stored import decode_stored
@@ -27,7 +27,12 @@ class Etcd(System):
     """The system `etcd`. A serializable read is answered by the node itself, which may be behind."""
 
     about = "the key-value store of Kubernetes"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS, *transactions.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = (
+        "cas-register",
+        "register",
+        *cas_objects.WORKLOADS,
+        *transaction_helpers.WORKLOADS,
+    )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("linearizable", "serializable"),
@@ -88,7 +93,7 @@ class EtcdClient:
         unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
 
-    def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
+    def transact(self, steps: transaction_helpers.Steps) -> transaction_helpers.Steps | bool:
         """Read all keys atomically, then write unless a guarded key has changed.
 
         Written keys are always guarded, and keys that are only read if `guards_reads` is set.
@@ -97,7 +102,7 @@ class EtcdClient:
         reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]
         answers = self.post("kv/txn", _Transaction, success=reads).responses
         registers = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
-        completed, changed = transactions.apply_steps(
+        completed, changed = transaction_helpers.apply_steps(
             steps, {key: register.value for key, register in registers.items()}
         )
         if not changed:

@@ -13,7 +13,7 @@ from typing import ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems import cas_objects, transactions
+from splitbrain.harness.systems import cas_objects, transaction_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
 from splitbrain.harness.systems.decode_stored import decode_stored
@@ -61,7 +61,12 @@ class PostgreSQL(System):
     """The system `postgresql`. The first node is the primary."""
 
     about = "a primary with streaming standbys"
-    workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS, *transactions.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = (
+        "cas-register",
+        "register",
+        *cas_objects.WORKLOADS,
+        *transaction_helpers.WORKLOADS,
+    )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("primary", "standby"),
@@ -128,7 +133,7 @@ class PostgresClient:
         rows = self._writes.query(f"{statement} RETURNING version")
         return Versioned(new, int(rows[0][0])) if rows else False
 
-    def transact(self, steps: transactions.Steps) -> transactions.Steps | bool:
+    def transact(self, steps: transaction_helpers.Steps) -> transaction_helpers.Steps | bool:
         """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it."""
         only_reads = all(action == "r" for action, _, _ in steps)
         session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
@@ -153,7 +158,7 @@ def _execute_step(session: Session, action: str, key: object, value: object) -> 
     """Carry out a step of a transaction, and return what it has read or written."""
     if action == "r":
         rows = session.query(f"SELECT value FROM registers WHERE key = {_sql_literal(key)}")
-        return transactions.decode_value(rows[0][0] if rows else None)
+        return transaction_helpers.decode_value(rows[0][0] if rows else None)
     comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
     insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {comma}{_sql_literal(value)})"
     session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")

@@ -23,7 +23,7 @@ from splitbrain.checkers import (
     models,
 )
 from splitbrain.checkers.jit.loader import get_python_backend
-from splitbrain.checkers.linearizability.search.state_table_cache import get_state_table
+from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
 from support import ROOT
 
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.agent.fault_measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Pair
 from splitbrain.harness.errors import EnvironmentFailure

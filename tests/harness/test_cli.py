@@ -18,7 +18,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry

@@ -15,7 +15,7 @@ from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline
 from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
 
 CELL = Cell(env="sim", nodes=3, nemesis="partition,kill")

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, ClassVar
 
 import pytest
 
+from splitbrain.harness.environments.asyncio_helpers import run_program
 from splitbrain.harness.environments.base import Environment, Node
-from splitbrain.harness.environments.concurrency import run_program
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.owner import RUN_LABEL
+from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.systems.base import System

@@ -29,14 +29,14 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import containers
+from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest
-from splitbrain.harness.environments.docker.owner import RUN_LABEL
+from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.hosts_option import SshHost
 from support.leftovers import engine_client
 from support.waiting import eventually, only_builder
 
@@ -298,7 +298,7 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
         image = asyncio.run(_image())
     with engine_client() as client:
         try:
-            subnet = containers.create_network(client, run, None, internal=True)
+            subnet = run_resources.create_network(client, run, None, internal=True)
             machines = {}
             for index, node in enumerate(nodes, _FIRST_HOST):
                 keys = Keys.made(directory / node)
@@ -309,10 +309,10 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
                 eventually("sshd listens", partial(answers, machine.address), DEADLINE_S)
             yield machines
         finally:
-            for container in containers.list_containers(client, run):
-                containers.remove_container(client, container)
-            for network in containers.list_networks(client, run):
-                containers.remove_network(client, network)
+            for container in run_resources.list_containers(client, run):
+                run_resources.remove_container(client, container)
+            for network in run_resources.list_networks(client, run):
+                run_resources.remove_network(client, network)
 
 
 def _start_container(client: DockerClient, run: str, image: str, machine: Machine) -> None:

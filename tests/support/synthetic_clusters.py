@@ -8,12 +8,12 @@ from random import Random
 import pytest
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.agent.fault_measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault, Injection, Observations
+from splitbrain.harness.nemesis.nemesis_option import RecurringFault
 from splitbrain.harness.nemesis.random_schedule import random_request
-from splitbrain.harness.nemesis.specs import RecurringFault
 from splitbrain.harness.nemesis.targets import ClusterView, Trigger
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.cluster import ClusterObservation

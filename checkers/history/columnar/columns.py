@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.arrays import gather, pending_indexes
+from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, pending_indexes
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
 
 MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on each access

@@ -19,9 +19,9 @@ from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, inter
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE, UNSET_CODE, ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
 from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
-from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
 
 if TYPE_CHECKING:
     Integers = array[int]

@@ -14,8 +14,8 @@ from msgspec import Raw, UnsetType
 
 from splitbrain.checkers.history.columnar.value_table import KIND, KIND_BITS, Code, ValueTable
 from splitbrain.checkers.history.file_limits import FileLimits, too_deep_message
+from splitbrain.checkers.history.hashable_values import NotAValueError
 from splitbrain.checkers.history.operation import HistoryError
-from splitbrain.checkers.history.values import NotAValueError
 
 RAW_JSON = 3  # the tag of a code whose number is the index of a JSON text
 

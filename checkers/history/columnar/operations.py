@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.arrays import (
+from splitbrain.checkers.history.columnar.bulk_array_helpers import (
     first_indexes,
     gather,
     indexes_where,

@@ -11,7 +11,7 @@ from types import NoneType
 from msgspec import UNSET
 
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
-from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key, freeze
+from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key, freeze
 
 Code = int
 KIND_BITS, KIND = 2, 3

@@ -14,18 +14,18 @@ from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeSpan
 from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability import wing_gong
-from splitbrain.checkers.linearizability.counterexample import strategies
-from splitbrain.checkers.linearizability.counterexample.counter import summarize_additions
+from splitbrain.checkers.linearizability.counterexample import selection_strategies
 from splitbrain.checkers.linearizability.counterexample.explain import format_sentence
 from splitbrain.checkers.linearizability.counterexample.matched_pairs import drop_early_pairs, has_pairs
 from splitbrain.checkers.linearizability.counterexample.minimize import MAX_EXHAUSTIVE_CUTS, Oracle, Subhistory
 from splitbrain.checkers.linearizability.counterexample.possible_states import MAX_STEPS, find_possible_states
-from splitbrain.checkers.linearizability.counterexample.prefix import list_by_return
+from splitbrain.checkers.linearizability.counterexample.shortest_prefix import list_by_return
+from splitbrain.checkers.linearizability.counterexample.summarize_counter import summarize_additions
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import get_label
+from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
 from splitbrain.checkers.models.queues import merge_unobserved_values
-from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.result import Violation
 
 MINIMIZATION_SHARE = 0.6  # of the seconds left; the rest is for the confirmation
@@ -45,10 +45,10 @@ def find_counterexample(
     oracle = Oracle(model, meter.part(steps=MAX_FULL_TESTS * steps_per_test, share=MINIMIZATION_SHARE), steps_per_test)
     end = decision.blocked if decision.blocked >= 0 else list_by_return(history)[-1]
     known_at, example, explanation = (
-        strategies.choose_queue_core(history, decision, oracle)
-        or strategies.minimize_register_core(history, end, decision, oracle)
-        or strategies.choose_by_rules(history, end, decision, oracle)
-        or strategies.minimize_prefix(history, end, decision, oracle)
+        selection_strategies.choose_queue_core(history, decision, oracle)
+        or selection_strategies.minimize_register_core(history, end, decision, oracle)
+        or selection_strategies.choose_by_rules(history, end, decision, oracle)
+        or selection_strategies.minimize_prefix(history, end, decision, oracle)
     )
     example, explanation = _shorten(example, explanation, model, meter)
 

@@ -4,7 +4,7 @@ Only deletions that preserve linearizability are allowed, so that no operation i
 
 - single reads;
 - all operations on a connected group of values;
-- everything before a blind write (see `cuts`);
+- everything before a blind write (see `blind_write_cuts`);
 - the first matched pairs of a lock or queue (see `matched_pairs`);
 - anything at all, if the history is checked against the model's `with_gaps` variant.
 

@@ -9,8 +9,8 @@ operations are counted.
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.models import Illegal, Model, State
 
 MAX_STEPS = 1_500

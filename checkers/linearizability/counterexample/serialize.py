@@ -5,11 +5,11 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.checkers.anomalies.violated_rule import find_violated_rule
+from splitbrain.checkers.anomalies.rule_and_shape import find_violated_rule
 from splitbrain.checkers.history.display import UPDATES, format_value, has_result
 from splitbrain.checkers.history.display_times import TimeFormatter
+from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.linearizability.counterexample.partial_linearization import find_longest_partial_linearization
 from splitbrain.checkers.linearizability.counterexample.value_graph import (
     add_writers,

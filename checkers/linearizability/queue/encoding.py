@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
+from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import PLAIN
-from splitbrain.checkers.jit.backend import Backend, Integers
+from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.queue import encoding_kernel
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State

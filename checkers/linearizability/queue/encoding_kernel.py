@@ -2,7 +2,7 @@
 
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK, TYPE, TYPE_BITS
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, EMPTY, IGNORED, REMOVE
 
 

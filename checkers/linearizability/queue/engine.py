@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable, Sequence
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.describe import describe_operation
 from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.jit.backend import Backend, Integers
+from splitbrain.checkers.history.operation_phrases import describe_operation
+from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_common as k

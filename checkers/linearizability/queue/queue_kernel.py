@@ -17,8 +17,8 @@ blocked by all older ones, so removing the oldest never wastes an indeterminate 
 
 from typing import NamedTuple
 
-from splitbrain.checkers.jit.backend import Integers
-from splitbrain.checkers.linearizability.queue.heap_kernel import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
+from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.linearizability.queue.min_heap import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,

@@ -21,7 +21,7 @@ found the stack empty.
 from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,

@@ -13,7 +13,7 @@ read the clock in between.
 from typing import NamedTuple
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 
 IGNORED, ADD, REMOVE, EMPTY, INDETERMINATE = range(5)  # roles; the last two are removals without a value
 FIFO, LIFO, PRIORITY, UNORDERED = range(4)

@@ -4,7 +4,7 @@ An operation is its index in call order, a value is a number, and INIT stands fo
 value. `call` and `ret` hold the ranks of each operation's call and return.
 """
 
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 
 READ, WRITE, CAS = 0, 1, 2
 NONE, INIT, MANY = -1, -2, -3

@@ -4,11 +4,11 @@ import sys
 from functools import cache
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS, clock_paused, get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.python_backend import Backend
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.kernels.memory import Memory
+    from splitbrain.checkers.linearizability.search.kernels.interpreted_memory import Memory
 
 
 def select_backend(operation_count: int, load: bool = False) -> Backend:
@@ -31,10 +31,10 @@ def is_search_ready(backend: Backend) -> bool:
 def memory_class(backend: Backend) -> type["Memory"]:
     """Return the class that holds the arrays of a search, and runs its kernels, on this backend."""
     if not backend.compiled:
-        from splitbrain.checkers.linearizability.search.kernels.memory import Memory
+        from splitbrain.checkers.linearizability.search.kernels.interpreted_memory import Memory
 
         return Memory
     with clock_paused():
-        from splitbrain.checkers.linearizability.search.kernels.compiled import FlatMemory
+        from splitbrain.checkers.linearizability.search.kernels.numba_search import FlatMemory
 
     return FlatMemory

@@ -4,19 +4,19 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.jit.backend import Backend
 from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend
-from splitbrain.checkers.linearizability.search.layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
-from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch, Precheck
+from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
+from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch, Precheck
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
-from splitbrain.checkers.linearizability.search.state_table_cache import get_state_table
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
+from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
 from splitbrain.checkers.models import Model
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
+    from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 
 MAX_INTERPRETED_STEPS = 100_000  # about a second, after which loading the compiled loops pays off
 
@@ -87,7 +87,7 @@ def _create_search(
     source = vectors or StringStates.for_history(history, model, backend) or get_state_table(history, model, backend)
 
     def create_dfs() -> "DepthFirstSearch":
-        from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
+        from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 
         return DepthFirstSearch(history, model, vectors)
 

@@ -1,12 +1,12 @@
 """States that are strings, represented as nodes of a trie that the search builds without calling the model."""
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.strings import StringTable, encode
-from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.history.columnar.string_buffer import StringTable, encode
+from splitbrain.checkers.history.hashable_values import UNSEEN
+from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.search.backends import memory_class
 from splitbrain.checkers.linearizability.search.kernels.string_trie import ROOT, UNSEEN_NODE
-from splitbrain.checkers.linearizability.search.state_table import classify_operation
+from splitbrain.checkers.linearizability.search.transition_table import classify_operation
 from splitbrain.checkers.models import Model, State
 
 INITIAL_NODES = 1 << 15

@@ -8,14 +8,14 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.backend import Backend, Integers
+from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
-from splitbrain.checkers.linearizability.search.state_table import classify_operation
+from splitbrain.checkers.linearizability.search.transition_table import classify_operation
 from splitbrain.checkers.linearizability.search.vector_pool import VectorPool
 from splitbrain.checkers.models import Model, ModelError, State
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.model_encodings import Encoding
+    from splitbrain.checkers.linearizability.search.model_to_bytecode import Encoding
 
 
 class VectorStates:
@@ -42,7 +42,7 @@ class VectorStates:
     @classmethod
     def for_history(cls, columns: Columns, model: Model, backend: Backend) -> "VectorStates | None":
         """Return the states of the model in this history, or None if the model cannot be compiled to bytecode."""
-        from splitbrain.checkers.linearizability.search.model_encodings import encode_model
+        from splitbrain.checkers.linearizability.search.model_to_bytecode import encode_model
 
         if not model.datatype:
             return None

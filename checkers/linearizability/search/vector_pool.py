@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from splitbrain.checkers.budget import check_deadline
-from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 

@@ -9,7 +9,7 @@ to the next barrier.
 from typing import NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, PROCESS, RW, Dependencies, Table
 
 TWO_CYCLE_KINDS = 18  # ww, wr or rw in each direction, on one key or two

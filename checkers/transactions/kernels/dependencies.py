@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 
 WRITE, READ, UNANSWERED = range(3)
 WW, WR, RW, PROCESS, REALTIME, FREE = range(6)

@@ -18,14 +18,14 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX
+from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.concurrency import gather_all
-from splitbrain.harness.environments.docker import container_control, containers, engine, sidecar
+from splitbrain.harness.environments.docker import container_control, engine, run_resources, sidecar
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.unmodified_image import UnmodifiedImageEnvironment
+from splitbrain.harness.environments.docker.whole_container_nodes import UnmodifiedImageEnvironment
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
@@ -66,7 +66,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         network = _find_shared_network(networking_by_node)
         for node, networking in networking_by_node.items():
             address = networking.addresses[network]
-            self._locations[node] = NodeLocation(node, address, self._system.port, f"{containers.VOLUME}/{node}")
+            self._locations[node] = NodeLocation(node, address, self._system.port, f"{run_resources.VOLUME}/{node}")
         await gather_all(self._find_endpoint(node, networking_by_node[node]) for node in self.nodes)
         image = await ensure_node_image(self._engine, self.say, os.environ.get(BASE_IMAGE_VARIABLE))
         self._has_agents = True
@@ -88,7 +88,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         """Find out how the harness reaches the service: at the container's address, or at a published port."""
         direct = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
-        endpoints = [direct] if machine == engine.LOOPBACK or containers.is_routed(direct[0]) else []
+        endpoints = [direct] if machine == engine.LOOPBACK or run_resources.is_routed(direct[0]) else []
         if (published := networking.published.get(self._system.port)) is not None:
             host, port = published
             endpoints.append((machine if host in ("", "0.0.0.0", "::", engine.LOOPBACK) else host, port))

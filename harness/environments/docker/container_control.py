@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.agent.measurements import CpuQuota
+from splitbrain.harness.agent.fault_measurements import CpuQuota
 from splitbrain.harness.agent.supervisor import MAX_LOG_BYTES, shorten_log
 
 if TYPE_CHECKING:

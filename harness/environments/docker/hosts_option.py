@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.ssh.hosts import NODE_NAME, describe_duplicates, read_host_entries
+from splitbrain.harness.environments.ssh.hosts_option import NODE_NAME, describe_duplicates, read_host_entries
 from splitbrain.harness.errors import UsageError
 
 EXAMPLE = "n1=container:etcd-1"

@@ -10,10 +10,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
-from splitbrain.harness.environments.docker import container_control, containers
+from splitbrain.harness.environments.docker import container_control, run_resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.unmodified_image import UnmodifiedImageEnvironment
+from splitbrain.harness.environments.docker.whole_container_nodes import UnmodifiedImageEnvironment
 
 
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
@@ -43,14 +43,14 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             command=self._system.checked_command(location, locations),
             variables=self._system.variables(location, locations),
             directory=location.directory,
-            labels=containers.run_labels(self._run_name),
+            labels=run_resources.run_labels(self._run_name),
         )
         create = partial(container_control.create_node_container, spec=spec)
         await self._engine.call(f"create the container of {node}", create, creates=True)
         await self.start(node)
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
-        limit = partial(containers.limit_cpu, quota_us=int(quota_ms * 1000) or -1)
+        limit = partial(run_resources.limit_cpu, quota_us=int(quota_ms * 1000) or -1)
         try:
             await self._call_engine("limit the CPU time of", node, limit)
         finally:

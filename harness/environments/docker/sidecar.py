@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.environments.docker import container_control
-from splitbrain.harness.environments.docker.containers import VOLUME, remove_container
+from splitbrain.harness.environments.docker.run_resources import VOLUME, remove_container
 from splitbrain.harness.errors import UsageError
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ _TARGET_LABEL = "splitbrain.beside"
 _SIGKILL_EXIT_CODE = 128 + 9
 _REMOVE_FILTERS_SCRIPT = """
 import sys
-from splitbrain.harness.agent.filters import Filters
+from splitbrain.harness.agent.iptables_chains import Filters
 filters = Filters(sys.argv[1])
 for kind in filters.caught():
     filters.remove(kind)

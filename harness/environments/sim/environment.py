@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import ClassVar
 
-from splitbrain.harness.agent.measurements import DiskCounts, ProcessExit, Slowdown
+from splitbrain.harness.agent.fault_measurements import DiskCounts, ProcessExit, Slowdown
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
@@ -24,7 +24,7 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
     Pair,
 )
-from splitbrain.harness.environments.members import Members, next_member_name
+from splitbrain.harness.environments.cluster_members import Members, next_member_name
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.admin_client import AdminConnections
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
@@ -160,8 +160,8 @@ class SimEnvironment(SimRuntime, Environment):
     async def isolate(self, node: Node | None) -> None:
         self.network.isolate(node, self.nodes)
 
-    async def replay(self, node: Node, within_s: float) -> bool:
-        return self.servers[node].replay(int(within_s * 1e9))
+    async def redeliver_packets(self, node: Node, within_s: float) -> bool:
+        return self.servers[node].redeliver_packets(int(within_s * 1e9))
 
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
         self.network.cut_clients(nodes)

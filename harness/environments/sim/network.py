@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import QueueCounts
+from splitbrain.harness.agent.fault_measurements import QueueCounts
 from splitbrain.harness.agent.traffic_shaping import NOTICEABLE_NS, Scheduler, Traffic
 from splitbrain.harness.environments.base import Grudge, Node, PacketFilter
 from splitbrain.harness.environments.sim.loop import Loop

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.hosts_option import SshHost
 from splitbrain.harness.errors import UsageError
 
 if TYPE_CHECKING:

@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from splitbrain.harness.environments.concurrency import run_in_thread
+from splitbrain.harness.environments.asyncio_helpers import run_in_thread
 from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client, resolve_endpoint
-from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.hosts_option import SshHost
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class _CommandResult(msgspec.Struct, frozen=True):
 
 
 class SshChannel:
-    """The stdin and stdout of a command on the machine; see `agent_link.Channel`."""
+    """The stdin and stdout of a command on the machine; see `agent_rpc_client.Channel`."""
 
     def __init__(self, channel: paramiko.Channel) -> None:
         self._channel = channel

@@ -19,14 +19,14 @@ import msgspec
 from msgspec.structs import asdict
 
 from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX, AgentEnvironment
-from splitbrain.harness.environments.agent_link import Channel
+from splitbrain.harness.environments.agent_rpc_client import Channel
+from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.concurrency import gather_all, run_in_thread
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.ssh import installation
 from splitbrain.harness.environments.ssh.authentication import SshAccess, resolve_node_address
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.hosts import SshHost, validate_host
+from splitbrain.harness.environments.ssh.hosts_option import SshHost, validate_host
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.systems.base import System
 

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.node_packages import fetch_msgspec, node_sources
+from splitbrain.harness.environments.node_python_packages import fetch_msgspec, node_sources
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.errors import UsageError
 

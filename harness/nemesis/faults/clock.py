@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping
 from random import Random
 
-from splitbrain.harness.agent.measurements import ClockShift
+from splitbrain.harness.agent.fault_measurements import ClockShift
 from splitbrain.harness.environments.base import Capability, ClockSetting, FaultActions, Node
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, build_node_evidence
-from splitbrain.harness.nemesis.parameters import factor, time_ms
+from splitbrain.harness.nemesis.parameter_units import factor, time_ms
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 from splitbrain.harness.systems.cluster import ClusterObservation

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.environments.members import member_node
+from splitbrain.harness.environments.cluster_members import member_node
 from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, nonzero_counts
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import QueueCounts
+from splitbrain.harness.agent.fault_measurements import QueueCounts
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
 from splitbrain.harness.nemesis.fault import (
@@ -20,7 +20,7 @@ from splitbrain.harness.nemesis.fault import (
     describe_remaining_filters,
     nonzero_counts,
 )
-from splitbrain.harness.nemesis.parameters import rate_kbit, share, time_ms
+from splitbrain.harness.nemesis.parameter_units import rate_kbit, share, time_ms
 from splitbrain.harness.nemesis.record import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 
@@ -102,7 +102,7 @@ class ReplayedPackets(Injection, frozen=True):
         return f"old packets to {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> None:
-        have_any = await environment.on_all(self.nodes, lambda node: environment.replay(node, self.replay_s))
+        have_any = await environment.on_all(self.nodes, lambda node: environment.redeliver_packets(node, self.replay_s))
         if not any(have_any.values()):
             raise NoTargetError("no packets were sent there lately")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.agent.fault_measurements import PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions
 from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, build_process_evidence
 from splitbrain.harness.nemesis.record import Evidence

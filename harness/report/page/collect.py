@@ -17,19 +17,19 @@ from msgspec.structs import asdict
 
 from splitbrain.checkers import formats, models
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
-from splitbrain.checkers.formats.files import resolve_history_path
+from splitbrain.checkers.formats.open_file import resolve_history_path
 from splitbrain.checkers.formats.reader import DEFAULT_CONVENTIONS
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
-from splitbrain.checkers.inference.check import AUTO, ModelCheck
+from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
 from splitbrain.checkers.inference.init_option import parse_initial_value
 from splitbrain.checkers.linearizability.counterexample import serialize
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.catalogue.campaign_run_records import load_row
-from splitbrain.harness.catalogue.isolation import read_isolation_level
+from splitbrain.harness.catalogue.isolation_level import read_isolation_level
 from splitbrain.harness.catalogue.saved_run import (
     SavedResults,
     SavedTest,
@@ -39,12 +39,12 @@ from splitbrain.harness.catalogue.saved_run import (
     read_test,
 )
 from splitbrain.harness.escape import shell
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
-from splitbrain.harness.report.html import Table
+from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page import failure_context
-from splitbrain.harness.report.page.columns import TimeScale, encode_columns, sample_indexes
-from splitbrain.harness.report.page.data import (
+from splitbrain.harness.report.page.chart_data import (
     ClockErrorPeriod,
     CounterexamplePeriod,
     FaultPeriod,
@@ -60,13 +60,13 @@ from splitbrain.harness.report.page.evidence import (
     render_timeline,
 )
 from splitbrain.harness.report.page.logs import read_log_excerpts
-from splitbrain.harness.report.page.nodes import read_node_timeline
+from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_spans import Spans
+from splitbrain.harness.report.page.raft_node_timelines import read_node_timeline
 from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.report.stored_runs_text import format_evidence
-from splitbrain.harness.run.timeline import timeline
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted_files import BadRecord, node_files

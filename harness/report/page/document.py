@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.report import html
-from splitbrain.harness.report.html import Table, escape_html, read_asset, render_section, render_table_section
-from splitbrain.harness.report.page.data import PageData
+from splitbrain.harness.report import html_helpers
+from splitbrain.harness.report.html_helpers import Table, escape_html, read_asset, render_section, render_table_section
+from splitbrain.harness.report.page.chart_data import PageData
 
 
 class Chart(NamedTuple):
@@ -67,7 +67,7 @@ class PageText(NamedTuple):
 def render_run_page(content: PageText, data: PageData) -> str:
     """Return the whole page."""
     jump = '<button type="button" id="jump" title="Show the counterexample (c)">counterexample</button>'
-    return html.render_document(
+    return html_helpers.render_document(
         title=content.title,
         verdict=content.verdict,
         heading=content.heading,

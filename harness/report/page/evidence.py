@@ -10,10 +10,10 @@ from collections.abc import Iterable, Sequence
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, draw_counterexample
-from splitbrain.checkers.svg.cycle import render_cycle_svg
-from splitbrain.harness.report.html import escape_html, render_table
+from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg
+from splitbrain.harness.report.html_helpers import escape_html, render_table
 from splitbrain.harness.report.page.failure_context import ContextItem
-from splitbrain.harness.run.timeline import TimelineEntry
+from splitbrain.harness.run.failure_timeline import TimelineEntry
 
 _MAX_STEPS_SHOWN = 30
 _MAX_STATES_SHOWN = 5

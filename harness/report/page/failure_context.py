@@ -8,9 +8,9 @@ from typing import NamedTuple
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.catalogue.saved_run import SavedResults
-from splitbrain.harness.report.html import escape_html
-from splitbrain.harness.report.page.columns import TimeScale
-from splitbrain.harness.report.page.data import FaultPeriod, NodeTimeline, Period
+from splitbrain.harness.report.html_helpers import escape_html
+from splitbrain.harness.report.page.chart_data import FaultPeriod, NodeTimeline, Period
+from splitbrain.harness.report.page.operation_columns import TimeScale
 
 _MAX_FAULTS_SHOWN = 6
 

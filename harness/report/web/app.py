@@ -29,8 +29,8 @@ from starlette.routing import Route
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.report.campaign_history import load_campaign_history
 from splitbrain.harness.report.campaign_page import render_campaign_page
+from splitbrain.harness.report.earlier_campaigns import load_campaign_history
 from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
 from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
 from splitbrain.harness.report.web.run_index import StoreIndex

@@ -12,7 +12,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.html import read_asset
+from splitbrain.harness.report.html_helpers import read_asset
 
 
 def render_template(name: str, context: Mapping[str, object]) -> str:

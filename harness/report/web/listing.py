@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from splitbrain.harness.catalogue.index import CampaignCounts, Filter
 from splitbrain.harness.catalogue.parse_time import parse_time
 from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
+from splitbrain.harness.catalogue.sqlite_index import CampaignCounts, Filter
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.web.run_index import StoreIndex
 from splitbrain.harness.systems import SYSTEMS

@@ -15,9 +15,9 @@ from tempfile import TemporaryDirectory
 from types import TracebackType
 from typing import NamedTuple
 
-from splitbrain.harness.catalogue import index as catalogue
-from splitbrain.harness.catalogue.index import CampaignCounts, Catalogue, Filter
+from splitbrain.harness.catalogue import sqlite_index as catalogue
 from splitbrain.harness.catalogue.row import Row
+from splitbrain.harness.catalogue.sqlite_index import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.web.single_flight import SingleFlightCache
 

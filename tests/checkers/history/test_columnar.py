@@ -11,7 +11,7 @@ from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
-from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.fuzz import made
 
 
@@ -19,7 +19,7 @@ from support.fuzz import made
 def in_columns(request, monkeypatch):
     numpy = pytest.importorskip("numpy") if request.param == "by numpy" else None
     monkeypatch.setattr(
-        "splitbrain.checkers.history.columnar.arrays._numpy_for_size", lambda size: numpy if size else None
+        "splitbrain.checkers.history.columnar.bulk_array_helpers._numpy_for_size", lambda size: numpy if size else None
     )
     monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     monkeypatch.setattr("splitbrain.checkers.history.columnar.operations.OUTLINE_BATCH_SIZE", 3)
@@ -57,7 +57,7 @@ def test_each_key_gets_its_own_operations_and_events():
 
 @pytest.mark.slow
 def test_both_replays_accept_the_same_orders(loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.select_backend", lambda _: loops)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness_replay.select_backend", lambda _: loops)
     answers = set()
     for seed in range(300):
         random, (history, model) = Random(seed), recorded(seed)

@@ -11,7 +11,7 @@ from splitbrain.checkers import Budget, History, Operation, Verdict, check, mode
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
-from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import by_permutations, by_subsets, register_history
 
 SIZES = st.integers(1, 6)

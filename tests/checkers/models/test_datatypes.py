@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Operation, Verdict, check, models
 from splitbrain.checkers.jit.loader import get_python_backend
-from splitbrain.checkers.linearizability.search.state_table import StateTable
+from splitbrain.checkers.linearizability.search.transition_table import StateTable
 
 
 def sequence(*steps: tuple[str, object, object]) -> list[Operation]:

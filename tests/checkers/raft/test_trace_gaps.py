@@ -5,7 +5,7 @@ import json
 import jsonschema
 import pytest
 
-from splitbrain.checkers.raft.trace import REQUIRED, Record
+from splitbrain.checkers.raft.trace_reader import REQUIRED, Record
 from splitbrain.harness.commands.check_traces import check_traces
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError

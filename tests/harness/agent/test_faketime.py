@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent import faketime
-from splitbrain.harness.agent.measurements import ClockShift
-from splitbrain.harness.agent.process import Process
+from splitbrain.harness.agent.fault_measurements import ClockShift
+from splitbrain.harness.agent.pid_file_process import Process
 from support.waiting import eventually
 
 DEADLINE_S = 10.0

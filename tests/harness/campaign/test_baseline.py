@@ -12,7 +12,7 @@ from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.catalogue.option_aliases import Spellings
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.definition import define_case
 from support.campaigns import CELL, STALE, accepting, summary

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.campaign.compare import compare_campaigns, count_flaky, find_failure_versions
 from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 from support.campaigns import CELL, STALE, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")

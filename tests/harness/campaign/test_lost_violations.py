@@ -18,13 +18,13 @@ import pytest
 from splitbrain.harness.campaign import merge
 from splitbrain.harness.campaign.audit import write_summary
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.catalogue import row_builder
+from splitbrain.harness.catalogue import build_and_verify_row
+from splitbrain.harness.catalogue.build_and_verify_row import RESULTS_LOST
 from splitbrain.harness.catalogue.campaign_run_records import load_assignment, load_row
-from splitbrain.harness.catalogue.index import open_catalogue
-from splitbrain.harness.catalogue.row_builder import RESULTS_LOST
+from splitbrain.harness.catalogue.sqlite_index import open_catalogue
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_progress, runner
-from splitbrain.harness.run.check_progress import CheckState
+from splitbrain.harness.run import check_state_file, runner
+from splitbrain.harness.run.check_state_file import CheckState
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DEADLINE_S = 120.0
@@ -140,19 +140,19 @@ def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_
 
     run = tmp_path / "run"
     run.mkdir()
-    check_progress.reserve(run)
+    check_state_file.reserve(run)
     monkeypatch.setattr(runner, "_save_results", interrupted)
     assert splitbrain("run", *BROKEN, "--seed", SEEN_BROKEN, "--directory", run)[0] == 130
-    assert check_progress.read(run) is CheckState.VIOLATION
+    assert check_state_file.read(run) is CheckState.VIOLATION
 
 
 @pytest.mark.parametrize("is_deterministic", [True, False])
 def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_path, is_deterministic):
-    check_progress.reserve(tmp_path)
-    with suppress(KeyboardInterrupt), check_progress.checking(tmp_path, is_deterministic):
-        assert (check_progress.read(tmp_path) is CheckState.CHECKING) != is_deterministic
+    check_state_file.reserve(tmp_path)
+    with suppress(KeyboardInterrupt), check_state_file.checking(tmp_path, is_deterministic):
+        assert (check_state_file.read(tmp_path) is CheckState.CHECKING) != is_deterministic
         raise KeyboardInterrupt
-    assert check_progress.read(tmp_path) is CheckState.NO_VIOLATION
+    assert check_state_file.read(tmp_path) is CheckState.NO_VIOLATION
 
 
 def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch):
@@ -162,11 +162,13 @@ def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(c
         raise EnvironmentFailure("No space left on device")
 
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
-    monkeypatch.setattr(row_builder, "save", full)
+    monkeypatch.setattr(build_and_verify_row, "save", full)
     for ended in ("ended", "crash"):
         with pytest.raises(EnvironmentFailure) as failure:
-            row_builder.record_exit(run.parents[1], run, load_assignment(run), row_builder.ProcessExit(ended, 1.0))
-        assert isinstance(pickle.loads(pickle.dumps(failure.value)), row_builder.LostViolationError)
+            build_and_verify_row.record_exit(
+                run.parents[1], run, load_assignment(run), build_and_verify_row.ProcessExit(ended, 1.0)
+            )
+        assert isinstance(pickle.loads(pickle.dumps(failure.value)), build_and_verify_row.LostViolationError)
 
 
 @pytest.mark.parametrize(
@@ -272,8 +274,8 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
         run = shard / "000-2"
         forget_ending(run)
-        process_exit = row_builder.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
-        row_builder.record_exit(shard.parent, run, load_assignment(run), process_exit)
+        process_exit = build_and_verify_row.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
+        build_and_verify_row.record_exit(shard.parent, run, load_assignment(run), process_exit)
         write_summary(CampaignDirectory(shard.parent, shard))
     splitbrain("merge", *shards, twin)
     code, out, _ = splitbrain("gate", "campaign", "--max-unknown", 1)

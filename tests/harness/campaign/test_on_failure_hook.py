@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.campaign import on_failure_hook
 from splitbrain.harness.campaign.on_failure_hook import FailureHook, build_environment
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failure_signature import Signature
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.catalogue.row_builder import read_run_row
+from splitbrain.harness.catalogue.build_and_verify_row import read_run_row
 from splitbrain.harness.catalogue.saved_run import read_facts, side_of
 from splitbrain.harness.run.history_file import HistoryFile
 

@@ -157,7 +157,7 @@ def test_it_works_without_root(readable_copy: Path) -> None:
 
 _NETWORKS = '''
 import socket, subprocess, sys, threading
-from splitbrain.harness.environments.node_networks import NodeNetworks
+from splitbrain.harness.environments.node_network_namespaces import NodeNetworks
 
 made = []
 thread = threading.Thread(target=lambda: made.append(NodeNetworks(9)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.test import Test, node_names
 
 

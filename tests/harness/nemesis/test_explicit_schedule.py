@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.explicit_schedule import (
     main_phase_seconds,
     schedule_from_history,
 )
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft

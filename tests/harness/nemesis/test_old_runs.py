@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.catalogue.saved_run import read_facts
 from splitbrain.harness.nemesis import FAULTS

@@ -19,8 +19,8 @@ from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline, read
 from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report import campaign_reports, gate_markdown, github, junit
-from splitbrain.harness.signature import Signature
 from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
 
 NASTY = 'a | b <script> & "c" \x00\x1b[31m `d` *e*\nf \ud800'.encode("utf-8", "replace").decode() + "\x00\x1b"

@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.agent.fault_measurements import ProcessExit
 from splitbrain.harness.nemesis.record import Begun, Ended
 from splitbrain.harness.run.judge import Findings, judge
 from splitbrain.harness.run.node_exits import Exit

@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.specs import NemesisSpec
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.report.run_text import render, verdict_line
 from splitbrain.harness.run.judge import Findings, count_operations, judge
 from splitbrain.harness.run.violation import unhealthy_violation

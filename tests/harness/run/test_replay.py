@@ -18,6 +18,7 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.replay import (
@@ -29,7 +30,6 @@ from splitbrain.harness.run.replay import (
     tally_replays,
 )
 from splitbrain.harness.run.violation import DescribedViolation
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
 

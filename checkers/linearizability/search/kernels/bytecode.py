@@ -7,7 +7,7 @@ vectors in a pool (see `vector_set`).
 A lookup table follows the last program: its size, its keys in ascending order, and their values.
 """
 
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern_draft
 
 UNKNOWN_STATE, ILLEGAL_STATE = -2, -1

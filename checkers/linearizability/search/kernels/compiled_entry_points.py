@@ -13,8 +13,8 @@ import numpy as np
 from numba import types
 from numba.extending import intrinsic as numba_intrinsic
 
-from splitbrain.checkers.jit.backend import Integers
-from splitbrain.checkers.linearizability.search.kernels.arrays import (
+from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
     CELL_WORDS,
     ROWS,
     SCALAR_COUNT,

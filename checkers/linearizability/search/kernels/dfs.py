@@ -11,7 +11,7 @@ wrong verdict, since the Wing-Gong search confirms every counterexample.
 
 from typing import NamedTuple
 
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER
 from splitbrain.checkers.linearizability.search.kernels.vector_set import (

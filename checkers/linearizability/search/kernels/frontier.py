@@ -20,13 +20,17 @@ them. These rules keep the frontier small:
 - At a return, only operations with the same footprint are linearized. All others commute with the returning operation
   and can wait.
 
-A pass with a `width` is a beam search that keeps only the most promising configurations (see `dominance`). A survivor
-is still a linearization, but an empty frontier proves nothing.
+A pass with a `width` is a beam search that keeps only the most promising configurations (see `prune_frontier`). A
+survivor is still a linearization, but an empty frontier proves nothing.
 """
 
-from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS, Search
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE
-from splitbrain.checkers.linearizability.search.kernels.dominance import add_to_bucket, is_dominated, trim_to_beam_width
+from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS, Search
+from splitbrain.checkers.linearizability.search.kernels.prune_frontier import (
+    add_to_bucket,
+    is_dominated,
+    trim_to_beam_width,
+)
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE
 from splitbrain.checkers.linearizability.search.kernels.transitions import OBSERVER, OVERWRITE, next_state
 

@@ -3,9 +3,8 @@
 The key with the fewest operations comes first. The operations of a key are numbered consecutively, in call order.
 """
 
-from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, SHAPE
-from splitbrain.checkers.jit.backend import Integers
-from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS, Search
+from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, SHAPE
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels.frontier import (
     COMPLETES,
     FINISHED,
@@ -14,6 +13,8 @@ from splitbrain.checkers.linearizability.search.kernels.frontier import (
     advance_pass,
     start_pass,
 )
+from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS, Search
+from splitbrain.checkers.linearizability.search.kernels.reconstruct_witness import write_linearization
 from splitbrain.checkers.linearizability.search.kernels.string_trie import (
     ROOT,
     clear_trie,
@@ -22,7 +23,6 @@ from splitbrain.checkers.linearizability.search.kernels.string_trie import (
     insert_string,
 )
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER, OVERWRITE
-from splitbrain.checkers.linearizability.search.kernels.witness import write_linearization
 
 FIRST_PASS_STEPS, FIRST_PASS_STRING_STEPS = 1, 4  # per event, for a pass without a beam width
 

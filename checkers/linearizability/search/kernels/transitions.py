@@ -3,10 +3,10 @@
 The table is a hash table with open addressing in one array (key, value, key, value, ...).
 """
 
-from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW
-from splitbrain.checkers.jit.backend import Integers
-from splitbrain.checkers.linearizability.search.kernels.arrays import Search
+from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW
+from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE, execute_program
+from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE, follow_string
 
 EMPTY, STATE_BITS = -1, 31

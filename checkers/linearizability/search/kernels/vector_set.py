@@ -5,7 +5,7 @@ its first word, which is preceded by the next vector in its bucket and by its le
 written at `pool[DRAFT]`, and stays there unless an equal vector exists.
 """
 
-from splitbrain.checkers.jit.backend import Integers
+from splitbrain.checkers.jit.python_backend import Integers
 
 DRAFT, BUCKETS, BUCKET_MASK, MAX_LENGTH = range(4)  # the header
 LINK, LENGTH = -2, -1

@@ -12,7 +12,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.queue.encoding import encode_operations
-from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.checker_oracle import is_linearizable
 from support.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
 from support.reference_services import plain, service_history
@@ -157,7 +157,7 @@ def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch)
 
 @pytest.mark.parametrize("name", MODELS)
 def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness.select_backend", lambda _: loops)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.witness_replay.select_backend", lambda _: loops)
     for seed in range(20):
         history = service_history(Random(seed), name, 4)
         for order in (*permutations(range(4)), *permutations(range(4), 3), (0, 1, 2, 3, 3)):

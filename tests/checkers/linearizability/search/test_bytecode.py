@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.decision import Answer
-from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
-from splitbrain.checkers.linearizability.search.kernels.arrays import SLOT_BITS
+from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
-from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
-from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import (
     NAMES,
     is_linearizable,

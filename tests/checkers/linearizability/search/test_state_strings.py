@@ -6,15 +6,15 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, StringTable, encode
-from splitbrain.checkers.history.values import UNSEEN
-from splitbrain.checkers.jit.backend import Backend
+from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, StringTable, encode
+from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions
-from splitbrain.checkers.linearizability.search.scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
 from splitbrain.checkers.linearizability.search.state_strings import INITIAL_NODES, StringStates
-from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import by_subsets, keyed_text_history
 from support.sweeps import sweep
 

@@ -21,10 +21,10 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.environments import namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import ClockSetting
-from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker import environment as docker_environment
+from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.owner import RUN_LABEL, Owner
+from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL, Owner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry
@@ -341,7 +341,7 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
     said: list[str] = []
     environment = DockerEnvironment(NODES, said.append, echo)
     refused: list[str] = []
-    remove = containers.remove_container
+    remove = run_resources.remove_container
 
     def refuse_once(client: DockerClient, name: str) -> None:
         if not refused:
@@ -351,9 +351,9 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
 
     async def test() -> None:
         kinds = [
-            (kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in containers.RESOURCE_KINDS
+            (kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in run_resources.RESOURCE_KINDS
         ]
-        monkeypatch.setattr(containers, "RESOURCE_KINDS", kinds)
+        monkeypatch.setattr(run_resources, "RESOURCE_KINDS", kinds)
         assert not await environment.teardown()
         assert len([name for name in ours(engine) if name.startswith("/")]) == 1
         assert await environment.teardown()

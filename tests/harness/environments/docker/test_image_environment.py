@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.measurements import CpuQuota, QueueCounts
+from splitbrain.harness.agent.fault_measurements import CpuQuota, QueueCounts
 from splitbrain.harness.agent.traffic_shaping import Traffic
 from splitbrain.harness.environments.base import Capability, NodeObservation
 from splitbrain.harness.environments.docker.image_environment import PodEnvironment
-from splitbrain.harness.environments.docker.owner import RUN_LABEL
+from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.leftovers import things_labelled

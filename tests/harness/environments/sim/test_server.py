@@ -92,7 +92,7 @@ def test_an_update_of_a_client_can_arrive_again_seconds_later():
     assert servers.call("write", key="x", value=1, session=session, sequence=1).version == 1
     servers.wait(5)
     servers.trace.clear()
-    assert servers.leader.replay(1_000_000)
+    assert servers.leader.redeliver_packets(1_000_000)
     servers.wait(0.5)
     repeated = {outcome[:2] for record in servers.records("reply") for outcome in record.session_outcomes}
     assert repeated == {(session, 1)}

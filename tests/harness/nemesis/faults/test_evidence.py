@@ -11,7 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.agent.fault_measurements import (
+    ClockShift,
+    CpuQuota,
+    DiskCounts,
+    MemoryUse,
+    QueueCounts,
+    Slowdown,
+)
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Observations

@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import asdict
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.agent.process import Process
+from splitbrain.harness.agent.pid_file_process import Process
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.nemesis.specs import parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft

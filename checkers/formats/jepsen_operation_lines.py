@@ -1,0 +1,151 @@
+"""Operations as Jepsen prints them: process, type, f, value and possibly an error, separated by tabs.
+
+A value or an error may span several lines. Lines copied from a terminal have spaces instead of tabs.
+`checkers.formats.history_txt` and `checkers.formats.jepsen_log` find such operations in files.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec import UNSET
+
+from splitbrain.checkers.formats.edn_atoms import EdnError, Word
+from splitbrain.checkers.formats.edn_parser import Reader
+from splitbrain.checkers.formats.jepsen_edn import ClientTracker, keyword_name
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
+
+OperationFields = tuple[str, Any, str | None]  # f, value and error
+OPERATION = r"(?s)(\d+|:[^\s:]\S*)(\t| +):(invoke|ok|fail|info)(?:\t| +)(\S.*)"
+LOOKS_LIKE_OPERATION = r"\s*(?:\d+|:nemesis)\s+:(?:invoke|ok|fail|info)\b"
+COMPLETE_VALUE_ENDINGS = (")", "]", "}", '"', "nil", "true", "false")
+NO_VALUE = "it has no value; it may be cut off"
+MAX_EXCERPT_LENGTH = 60  # characters of a line in a message
+
+
+class TruncatedLineError(HistoryError):
+    """The last line of a file has no newline, and part of it may be missing."""
+
+
+class OperationLines:
+    """The lines of one operation."""
+
+    def __init__(self, line: int, text: str) -> None:
+        self.first = line, text
+        self.continuation: list[tuple[int, str]] = []
+        self._size = 0
+
+    def add(self, line: int, text: str, limits: FileLimits) -> None:
+        """Add a continuation line, unless the lines so far already exceed the size limit of a value."""
+        if self._size <= limits.line_bytes:
+            self.continuation.append((line, text))
+            self._size += len(text) + 1
+
+
+class OperationParser:
+    """Turns the operations of one file into events."""
+
+    def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
+        self._source, self._limits = source, limits
+        self._clients = ClientTracker()
+        self._continuation: Iterator[tuple[int, str]] = iter(())
+
+    def parse(self, record: OperationLines, *, is_truncated: bool = False) -> Event:
+        """Return the event that the lines describe. Raises HistoryError.
+
+        `is_truncated` means that they are the last lines of the file, and lack a final newline.
+        """
+        line, first = record.first
+        match = re.fullmatch(OPERATION, first)
+        assert match is not None, "the first line of a record is an operation"
+        process_text, separator, kind, rest = match.groups()
+        process = self._clients.classify(
+            int(process_text) if process_text.isdecimal() else keyword_name(process_text), kind
+        )
+        if process == NEMESIS:
+            return Event(type="info", process=NEMESIS, f=NEMESIS)
+        where, self._continuation = f"{self._source}:{line}", iter(record.continuation)
+        try:
+            f, value, error = (
+                self._parse_tab_separated(rest) if separator == "\t" else self._parse_space_separated(rest, kind)
+            )
+        except EdnError as edn_error:
+            raise HistoryError(f"{where}: {format_excerpt(first)}: {edn_error}") from None
+        may_have_error = kind in ("fail", "info")
+        if is_truncated and not may_have_error and error is None and not rest.endswith(COMPLETE_VALUE_ENDINGS):
+            raise TruncatedLineError(
+                f"{where}: the last line may be cut off; add a newline, or use --truncated-tail drop"
+            )
+        if may_have_error and error is None and isinstance(value, Word) and value.text.startswith(":"):
+            value, error = None, keyword_name(value)  # Jepsen versions without an error column put the error there
+        return Event(
+            type=kind,  # type: ignore[arg-type]
+            process=process,
+            f=f,
+            value=value,
+            error=UNSET if error is None else error.removeprefix(":"),
+        )
+
+    def next_unused_line(self) -> tuple[int, str] | None:
+        """Return the next continuation line of the last operation that was not part of its value, or None."""
+        return next(self._continuation, None)
+
+    def _parse_tab_separated(self, rest: str) -> OperationFields:
+        """Parse the tab-separated rest of a line into (name, value, error or None). Raises EdnError."""
+        f, *fields = rest.split("\t")
+        if not fields:
+            raise EdnError(NO_VALUE)
+        value, trailing = self._parse_form(fields[0])
+        if trailing.startswith("\t"):  # the value ended in a later line, before the error
+            fields[1:] = [trailing[1:]]
+        elif trailing.strip():
+            raise EdnError(f"{format_excerpt(fields[0])} has several values; an operation has one")
+        return self._parse_name(f), value, "\t".join(fields[1:]) if len(fields) > 1 else None
+
+    def _parse_space_separated(self, rest: str, kind: str) -> OperationFields:
+        """Parse the space-separated rest of a line into (name, value, error or None). Raises EdnError."""
+        f, _, text = rest.partition(" ")
+        if not text.strip():
+            raise EdnError(NO_VALUE)
+        value, trailing = self._parse_form(text)
+        if trailing.strip() and kind in ("invoke", "ok"):
+            raise EdnError(f"{format_excerpt(text.strip())} has several values; an operation has one")
+        return self._parse_name(f), value, trailing.strip() or None
+
+    def _parse_name(self, text: str) -> str:
+        """Return the operation name in `text`, without its colon. Raises EdnError unless it is one non-nil form."""
+        form, trailing = self._parse_form(text)
+        if trailing.strip() or form is None:
+            raise EdnError(f"{format_excerpt(text)} is not the name of an operation")
+        return keyword_name(form)
+
+    def _parse_form(self, text: str) -> tuple[Any, str]:
+        """Return the first form, which may span several lines, and what follows it in its last line."""
+        reader = Reader(limits=self._limits)
+        while True:
+            for _, form in reader.feed(text, 1):
+                return form, text[reader.form_end :]
+            if reader.form_length > self._limits.line_bytes:
+                raise EdnError(f"a value of more than {self._limits.line_bytes:,} characters")
+            _, following = next(self._continuation, (0, None))
+            if following is None:
+                reader.end()
+                raise EdnError(NO_VALUE)
+            text = f"\n{following}"
+            if not is_valid_utf8(text):
+                raise EdnError("its value is not UTF-8 text")
+
+
+def is_valid_utf8(text: str) -> bool:
+    """Return whether a string that was decoded with `surrogateescape` came from valid UTF-8."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+def format_excerpt(text: str) -> str:
+    """Return the beginning of a line, for messages."""
+    return repr(text if len(text) <= MAX_EXCERPT_LENGTH else f"{text[:MAX_EXCERPT_LENGTH]}...")

@@ -1,0 +1,83 @@
+"""The strings of a history in one byte buffer, so that compiled code can compare them without calling Python.
+
+The encoding is injective, even for lone surrogates, and preserves concatenation.
+"""
+
+from array import array
+from collections.abc import Callable, Container, Sequence
+from itertools import accumulate, count
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.budget import check_deadline, interruptible
+from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, map_columns
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.operation import Operation
+
+SHAPE, BEGIN, END, ROW = range(4)  # the offsets of the fields in a row, and the size of a row
+
+
+def encode(string: str) -> bytes:
+    """Encode a string such that encode(a) + encode(b) == encode(a + b)."""
+    return string.encode("utf-8", "surrogatepass")
+
+
+class StringTable(NamedTuple):
+    """The string of each operation: the result of a read, or the argument of any other operation.
+
+    Here, operations with the same shape (name and status) and string are of one kind, regardless of their keys. Each
+    kind has a row: the number of its shape, and the start and end offsets of its string in `blob`.
+    """
+
+    blob: bytes
+    shapes: Sequence[Operation]
+    rows: "array[int]"
+    kind: "array[int]"
+
+    @classmethod
+    def of(
+        cls, operations: Sequence[Operation], reads: Container[str], is_relevant: Callable[[Operation], bool]
+    ) -> "StringTable | None":
+        """Build the table, or return None if a relevant operation has a non-string value. O(n)."""
+        shapes, shape, strings = _string_columns(operations, reads)
+        relevant = [*map(is_relevant, shapes)]
+        if not all(relevant):
+            strings = [
+                string if relevant[shape_number] else "" for shape_number, string in zip(shape, strings, strict=True)
+            ]
+        if not {str}.issuperset(map(type, strings)):
+            return None
+        first: list[dict[str, int]] = [{} for _ in shapes]  # a kind is numbered by the index of its first operation
+        kind = array(
+            "q",
+            [
+                first[shape_number].setdefault(string, index)
+                for shape_number, string, index in zip(interruptible(shape), strings, count())
+            ],
+        )
+        parts = [
+            string if index == kind_number else ""
+            for kind_number, string, index in zip(interruptible(kind), strings, count())
+        ]
+        joined = "".join(parts)
+        ends = array("q", accumulate(map(len, parts if joined.isascii() else map(encode, parts)), initial=0))
+        check_deadline(len(kind))
+        rows = array("q", [0]) * (ROW * len(kind))
+        rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = array("q", shape), ends[:-1], ends[1:]
+        return cls(encode(joined), shapes, rows, kind)
+
+
+def _string_columns(
+    operations: Sequence[Operation], reads: Container[str]
+) -> tuple[Sequence[Operation], Sequence[int], list[Any]]:
+    """Return one operation of each shape, and the shape and the string of each operation."""
+    if isinstance(operations, RecordedOperations):
+        (shapes, shape), recording = operations.shapes, operations.recording
+        is_read = gather(array("b", [op.f in reads for op in shapes]), shape)
+        string_events = map_columns(
+            lambda call, end, read: call + (end - call) * read, operations.calls, operations.ends, is_read
+        )
+        return shapes, shape, recording.table.values(interruptible(gather(recording.value, string_events)))
+    examples = {(op.f, op.status): op for op in operations}
+    numbers = dict(zip(examples, count()))
+    strings = [op.result if op.f in reads else op.value for op in operations]
+    return [*examples.values()], [numbers[op.f, op.status] for op in operations], strings

@@ -1,0 +1,46 @@
+"""Cache state tables between checks, so that histories of the same model share them.
+
+A search writes to its table, so each thread has a separate cache. Nothing else is kept between checks.
+"""
+
+import threading
+from functools import lru_cache
+
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.hashable_values import exact_key
+from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.linearizability.search.transition_table import StateTable
+from splitbrain.checkers.models import Model
+
+MAX_CACHED_SIZE = 20_000  # kinds plus states
+
+
+def get_state_table(history: History, model: Model, backend: Backend) -> StateTable:
+    """Return the state table for a search of this history, shared with other histories of the model if possible."""
+    if model.normalizer is not None or len(history.columns.kinds) > MAX_CACHED_SIZE:
+        return StateTable(model, backend, history)
+    initial = exact_key(model.initial)
+    shared = _cache.table(model, initial, backend)
+    if len(shared.kinds) + len(shared.states) > MAX_CACHED_SIZE:
+        clear_cache()
+    return _cache.table(model, initial, backend)
+
+
+def clear_cache() -> None:
+    """Drop all cached tables of this thread."""
+    _cache.table.cache_clear()
+
+
+def _create_table(model: Model, initial: object, backend: Backend) -> StateTable:
+    """Return an empty table. `initial` is part of the cache key: it tells a model that starts at 1 from one at 1.0."""
+    return StateTable(model, backend)
+
+
+class _ThreadCache(threading.local):
+    """The cached tables of one thread."""
+
+    def __init__(self) -> None:
+        self.table = lru_cache(maxsize=16)(_create_table)
+
+
+_cache = _ThreadCache()

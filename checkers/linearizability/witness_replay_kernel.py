@@ -1,0 +1,69 @@
+"""Replay a witness on integers, for histories so long that building their operations takes longer than the check.
+
+It shares no reasoning with any engine.
+"""
+
+from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.linearizability.queue.min_heap import heap_pop, heap_push
+from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, LIFO, PRIORITY
+
+NOT_LINEARIZED = -1  # the position of a relevant operation; that of the others is 0
+
+
+def respects_real_time(
+    order: Integers,
+    relevant: Integers,
+    events: Integers,
+    key: Integers,
+    position: Integers,
+    returned: Integers,
+    latest: Integers,
+) -> bool:
+    """Return whether `order` has each relevant completed operation once, after all that precede it on its key."""
+    for operation in relevant:
+        position[operation] = NOT_LINEARIZED
+    for number in range(len(order)):
+        if position[order[number]] != NOT_LINEARIZED:
+            return False
+        position[order[number]] = number + 1
+    for code in events:
+        if code >= 0:
+            if 0 < position[code] < latest[key[code]]:
+                return False
+        elif position[~code] == NOT_LINEARIZED:
+            return False
+        else:
+            latest[key[~code]], returned[~code] = max(latest[key[~code]], position[~code]), 1
+    return True
+
+
+def is_legal_queue_order(
+    order: Integers,
+    discipline: int,
+    role: Integers,
+    value: Integers,
+    returned: Integers,
+    wanted: Integers,
+    held: Integers,
+) -> bool:
+    """Return whether each completed dequeue or pop in `order` returned the next element, or 0 if there was none.
+
+    An unordered queue may deliver in any order, and here does so in the order in which the values are `wanted`.
+    """
+    count = len(order)
+    for number in range(count):
+        if role[order[number]] != ADD:
+            wanted[value[order[number]]] = count - number
+    for number in range(count):
+        operation = order[number]
+        element = value[operation]
+        if role[operation] != ADD:
+            if (heap_pop(held) if held[0] else 0) != element and returned[operation]:
+                return False
+        elif discipline == FIFO:
+            heap_push(held, number, element)
+        elif discipline == LIFO:
+            heap_push(held, count - number, element)
+        else:
+            heap_push(held, element if discipline == PRIORITY else count - wanted[element], element)
+    return True

@@ -1,0 +1,53 @@
+"""`splitbrain show`: print one stored run, or the report of a campaign."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.errors import UsageError
+
+
+def show_command(
+    run: Annotated[str, Argument(help="A run or a campaign, by path or by name in the store.")],
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
+) -> None:
+    """Show a summary of one run, or the report of a campaign."""
+    from splitbrain.harness.catalogue.build_and_verify_row import read_run_row
+    from splitbrain.harness.catalogue.saved_run import read_results
+    from splitbrain.harness.report.stored_runs_text import render_run_details
+
+    terminal = Terminal(json)
+    path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
+    if path is not None and (row := read_run_row(path.parent.parent, path)) is not None:
+        if json:
+            terminal.document(row)
+        else:
+            terminal.lines(render_run_details(path.parent.parent, row, read_results(path)))
+        return
+    _show_campaign(run, path, store, terminal)
+
+
+def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
+    from splitbrain.harness import untrusted_files
+    from splitbrain.harness.campaign.audit import Summary, audit_campaign
+    from splitbrain.harness.campaign.find import find_campaign, list_campaigns
+    from splitbrain.harness.escape import lines, short
+
+    is_path = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
+    if not is_path and not list_campaigns(store, text):
+        raise UsageError(f"{text}: no such run or campaign; splitbrain runs lists them")
+    campaign = find_campaign(store, text)
+    audit = audit_campaign(campaign)
+    if not (audit.planned.finished and campaign.report.exists()):
+        resume_command = campaign.definition().resume_command(campaign.path)
+        raise UsageError(f"{campaign.path}: it has not ended yet; continue it with {resume_command}")
+    if terminal.json:
+        terminal.document(untrusted_files.load(campaign.summary, Summary))
+    else:
+        terminal.lines(lines(untrusted_files.read(campaign.report).decode(errors="replace")))
+    for line in audit.planned.missing:
+        terminal.say(f"missing: {short(line)}")

@@ -1,0 +1,116 @@
+"""Nodes that are whole containers of any image, which needs neither Python, nor iptables, nor a shell.
+
+    container of the agent ── one network namespace ── container of the node
+
+The agent runs in a container that shares the node's network, and injects network faults as usual. All other faults go
+through the engine, which can signal every process of a container, even process 1.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.fault_measurements import CpuQuota, Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.process_tree import decode_exit_status
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation
+from splitbrain.harness.environments.docker import container_control
+from splitbrain.harness.environments.docker.base import EngineEnvironment
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+T = TypeVar("T")
+
+_LOG_FILE = "node.log"
+_DEADLINE_S = 30.0
+
+
+class UnmodifiedImageEnvironment(EngineEnvironment):
+    """Injects faults into whole containers. A subclass provides the containers of the nodes and of their agents."""
+
+    capabilities = frozenset(
+        {
+            *(Capability.PARTITION, Capability.CLIENTS),
+            *(Capability.PACKET_LOSS, Capability.PACKET_QUEUE, Capability.PACKET_DUPLICATE),
+            *(Capability.KILL, Capability.PAUSE, Capability.MEMORY),
+        }
+    )
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
+        super().__init__(*arguments, **options)
+        self._known_stopped: set[Node] = set()
+        """The nodes whose containers the harness has stopped or killed, or whose exit has already been recorded."""
+        self._exits: dict[Node, list[ProcessExit]] = {}
+
+    @abstractmethod
+    def _node_container(self, node: Node) -> str:
+        """Return the name of the node's container."""
+
+    async def _call_engine(self, action: str, node: Node, work: Callable[[DockerClient, str], T]) -> T:
+        """Call `work(client, container)` for the node's container. `action` describes the call in errors."""
+        return await self._engine.call(
+            f"{action} {node}", lambda client: work(client, self._node_container(node)), _DEADLINE_S
+        )
+
+    async def start(self, node: Node) -> None:
+        await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
+        await self._call_engine("start", node, container_control.start)
+        self._known_stopped.discard(node)
+
+    async def stop(self, node: Node) -> None:
+        self._known_stopped.add(node)
+        await self._call_engine("stop", node, container_control.stop)
+
+    async def kill(self, node: Node) -> bool:
+        self._known_stopped.add(node)
+        return await self._call_engine("kill", node, container_control.kill)
+
+    async def pause(self, node: Node) -> bool:
+        return await self._call_engine("pause", node, container_control.pause)
+
+    async def resume(self, node: Node) -> None:
+        await self._call_engine("resume", node, container_control.resume)
+
+    async def observe(self, node: Node) -> NodeObservation:
+        observation, state = (
+            await super().observe(node),
+            await self._call_engine("look at", node, container_control.inspect_state),
+        )
+        # The quota is that of the agent's own container.
+        measured = tuple(
+            measurement for measurement in observation.measured if not isinstance(measurement, CpuQuota | PortUse)
+        )
+        # The agent shares only the network, so it sees the listening socket but not the process that owns it.
+        listeners = observation.get(PortUse).listeners
+        if listeners and state.pid:
+            listeners = (Listener(state.pid, self._node_container(node), is_stopped=state.paused),)
+        return replace(observation, pid=state.pid, paused=state.paused, measured=(PortUse(listeners), *measured))
+
+    async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
+        return ()  # all processes of a container exit with its main process
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        state = await self._call_engine("look at", node, container_control.inspect_state)
+        if state.exit_code is not None and node not in self._known_stopped:
+            self._known_stopped.add(node)
+            self._exits.setdefault(node, []).append(decode_exit_status(0, state.exit_code))
+        return self._exits.get(node, ())
+
+    async def last_log_line(self, node: Node) -> str | None:
+        return (
+            None
+            if await self.is_running(node)
+            else await self._call_engine("read the log of", node, container_control.last_log_line)
+        )
+
+    async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
+        if name == _LOG_FILE:
+            await self._call_engine("read the log of", node, partial(container_control.save_log, target=target))
+        else:
+            await super()._fetch_file(node, name, target)

@@ -1,0 +1,243 @@
+"""Build the timeline of a failing run: faults, node events and the relevant operations, in one list.
+
+It is read from the run's files, which are untrusted. Times are those of the history.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from splitbrain.checkers import formats
+from splitbrain.checkers.history import HistoryError, Process
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.catalogue.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
+from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.escape import short
+from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
+
+_MAX_OPERATIONS = 24
+_MAX_CONTEXT_ENTRIES = 20
+"""How many of the latest fault and node events are shown."""
+
+_SMALL_HISTORY_BYTES = 1 << 20
+_MAX_TRACE_LINE_BYTES = 1 << 16
+
+Kind = Literal["fault", "heal", "node", "operation", "violation", "omitted"]
+
+
+class TimelineEntry(msgspec.Struct, frozen=True):
+    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation."""
+
+    time_s: float
+    kind: Kind
+    text: str
+    is_evidence: bool = False
+
+    def __str__(self) -> str:
+        return f"{'*' if self.is_evidence else ' '} {self.time_s:8.3f} s  {self.kind:<9}  {self.text}"
+
+
+def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntry]:
+    """Return the events that led to the violation with that signature, by default the first. Empty if there is none."""
+    results, check = read_results(run), signature.checker if signature else None
+    if results is None or (violation := _find_violation(results.with_failure_first(signature), check)) is None:
+        return []
+    violation_entry = _violation_entry(violation, results.origin)
+    end_s = math.inf if violation_entry is None else violation_entry.time_s
+    operations = [entry for entry in _operation_entries(run, violation.window) if entry.time_s <= end_s]
+    entries = sorted([*_context_entries(run, results, end_s), *operations], key=lambda entry: entry.time_s)
+    return [*entries, violation_entry] if violation_entry else entries
+
+
+def violation_s(results: SavedResults, check: str) -> float | None:
+    """Return the time of that check's violation, or None if it has no time, as with a failure to recover."""
+    violation = _find_violation(results, check)
+    entry = violation and _violation_entry(violation, results.origin)
+    return entry.time_s if entry else None
+
+
+def _seconds(time_ns: float) -> float:
+    """Convert nanoseconds to seconds, clamping untrusted values so that they cannot overflow."""
+    return max(-MAX_INTEGER, min(time_ns, MAX_INTEGER)) / 1e9  # a file may have integers that no float holds
+
+
+# -- the violation -----------------------------------------------------------------------------------------------------
+
+
+class _Call(msgspec.Struct, frozen=True):
+    text: str
+    process: Process
+    call_time: float | None = None
+    return_time: float | None = None
+
+
+class _Invariant(msgspec.Struct, frozen=True):
+    sentence: str
+    records: Sequence[str]
+
+
+class _Violation(msgspec.Struct, frozen=True):
+    """The fields that a timeline needs, from any kind of violation."""
+
+    rule: str = ""
+    time_ns: Integer | None = None
+    window: Sequence[_Call] = ()
+    invariants: Sequence[_Invariant] = ()
+
+
+def _find_violation(results: SavedResults, check: str | None) -> _Violation | None:
+    """Return the violation of the first failed check, or of the check named `check`. None if it did not fail."""
+    for name, saved_check in results.checks.items():
+        if saved_check.verdict is Verdict.INVALID and check in (None, name):
+            return convert_or_none(saved_check.violation, _Violation) or _Violation()
+    return None
+
+
+def _violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEntry | None:
+    """Return the entry for the violation itself, at the time of its latest evidence. None if it has no time."""
+    if violation.invariants:
+        first = violation.invariants[0]
+        records = (_parse_trace_event(cited.partition(" ")[2]) for cited in first.records)
+        text, times_s = first.sentence, [record.time_s(origin) for record in records if record]
+    else:
+        times_ns = [violation.time_ns, *(op.return_time or op.call_time for op in violation.window)]
+        text, times_s = violation.rule, [time_ns / 1e9 for time_ns in times_ns if time_ns is not None]
+    return TimelineEntry(max(times_s), "violation", short(text, 300), True) if times_s else None
+
+
+# -- operations --------------------------------------------------------------------------------------------------------
+
+
+def _operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineEntry]:
+    """Yield the operations of the counterexample, and all other operations if the test is a short script."""
+    test = read_test(run)
+    evidence = {(op.process, op.call_time): op for op in window[-_MAX_OPERATIONS:]}
+    scripted = {(op.process, op.call_time): op for op in _read_scripted_operations(run, test)}
+    for op_id, op in (scripted | evidence).items():
+        if op.call_time is not None:
+            latency = (
+                "no answer" if op.return_time is None else f"{_seconds(op.return_time - op.call_time) * 1e3:.1f} ms"
+            )
+            text = f"{short(op.text)}  ({_describe_first_node(op.process, test)}{latency})"
+            yield TimelineEntry(_seconds(op.call_time), "operation", text, op_id in evidence)
+
+
+def _read_scripted_operations(run: Path, test: SavedTest) -> list[_Call]:
+    """Return all operations of a test that scripts only a few; otherwise an empty list."""
+    if not isinstance(test.operations, list) or len(test.operations) > _MAX_OPERATIONS:
+        return []
+    with suppress(BadRecord, HistoryError, OSError):
+        require_file(run / HISTORY)
+        if (run / HISTORY).stat().st_size <= _SMALL_HISTORY_BYTES:
+            ops = islice(formats.read(run, truncated_tail="drop", keyed="no"), len(test.operations))
+            return [_Call(str(op), op.process, op.call_time, op.return_time if op.returned else None) for op in ops]
+    return []
+
+
+def _describe_first_node(process: Process, test: SavedTest) -> str:
+    """Return the text that names the node which this process contacts first, or an empty string if unknown."""
+    if isinstance(process, int) and test.concurrency and isinstance(test.nodes, list) and test.nodes:
+        return f"asks {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))} first, "
+    return ""
+
+
+# -- faults and nodes --------------------------------------------------------------------------------------------------
+
+
+def _context_entries(run: Path, results: SavedResults, end_s: float) -> list[TimelineEntry]:
+    """Return the latest fault and node events up to `end_s`, and earlier faults that were still active."""
+    spans = [*_fault_entries(results), *((entry, -math.inf) for entry in _node_entries(run, results.origin))]
+    spans = sorted((span for span in spans if span[0].time_s <= end_s), key=lambda span: span[0].time_s)
+    earlier, last = spans[:-_MAX_CONTEXT_ENTRIES], [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
+    still_active = [entry for entry, until_s in earlier if until_s >= last[0].time_s][-_MAX_CONTEXT_ENTRIES:]
+    if omitted := len(earlier) - len(still_active):
+        last.insert(0, TimelineEntry(last[0].time_s, "omitted", f"{omitted} earlier fault and node events"))
+    return [*still_active, *last]
+
+
+def _fault_entries(results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
+    """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant."""
+    for row in results.fault_rows:
+        text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
+        yield TimelineEntry(row.begin, "fault", text), math.inf if row.end is None else row.end
+        if row.end is not None:
+            yield TimelineEntry(row.end, "heal", f"{short(row.fault)} ends"), -math.inf
+
+
+class _TraceEvent(msgspec.Struct, frozen=True):
+    """The fields of a trace event that a timeline needs."""
+
+    node: str
+    kind: str
+    time_ns: Integer
+    term: int = 0
+    role: str = ""
+    last: int = 0
+    index: int | None = None
+    config: Sequence[str] = ()
+    outgoing: Sequence[str] = ()
+    learners: Sequence[str] = ()
+    clock: str | None = None
+
+    def time_s(self, origin: Origin | None) -> float:
+        """Return the event's time in seconds since the run began."""
+        return _seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
+
+    def text(self) -> str | None:
+        """Describe the event as a phrase that follows the node's name, or return None if timelines omit it."""
+        match self.kind:
+            case "become_leader":
+                return f"leads term {self.term}"
+            case "truncate":
+                return f"truncates its log from entry {self.index} on"
+            case "boot":
+                return f"restarts in term {self.term}, with a log up to entry {self.last}"
+            case "snapshot_install":
+                return f"installs a snapshot up to entry {self.index}"
+            case "config" if self.role == "leader":
+                parts = {"voters": self.config, "outgoing": self.outgoing, "learners": self.learners}
+                return "configures " + "; ".join(f"{name} {', '.join(nodes)}" for name, nodes in parts.items() if nodes)
+        return None
+
+
+def _parse_trace_event(line: str | bytes) -> _TraceEvent | None:
+    try:
+        return msgspec.json.decode(line, type=_TraceEvent)
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        return None
+
+
+def _read_notable_events(trace: Path) -> Iterator[_TraceEvent]:
+    """Yield the elections, truncations, boots, snapshot installations and configuration changes in a trace."""
+    is_rare = re.compile(rb'"kind": ?"(?:become_leader|truncate|boot|snapshot_install|config)"').search
+    with suppress(OSError), trace.open("rb") as file:
+        lines = iter(lambda: file.readline(_MAX_TRACE_LINE_BYTES), b"")
+        yield from filter(None, map(_parse_trace_event, filter(is_rare, lines)))
+
+
+def _node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
+    """Yield an entry for each notable trace event, except first boots and events timed by another machine's clock."""
+    for trace in node_files(run, "trace.jsonl"):
+        for index, record in enumerate(_read_notable_events(trace)):
+            if origin and record.clock not in (None, origin.clock):
+                break  # another machine's times say nothing about the order
+            if (index or record.kind != "boot") and (text := record.text()):
+                yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"))
+
+
+def first_leader(run: Path) -> str | None:
+    """Return the node that won the first election of a simulated run."""
+    records = (record for trace in node_files(run, "trace.jsonl") for record in _read_notable_events(trace))
+    return min(
+        ((record.time_ns, record.node) for record in records if record.kind == "become_leader"), default=(0, None)
+    )[1]

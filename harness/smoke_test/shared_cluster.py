@@ -1,0 +1,113 @@
+"""The cluster and clients that the smoke test's steps share, and the exceptions by which a step ends."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.base import System, format_error_location
+from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult, is_timeout
+from splitbrain.harness.test import Test
+
+CALL_TIMEOUT_S = 3.0
+"""The timeout of client calls in the smoke test. A run allows less, which the `write` step checks."""
+
+_FIRST_KEY = 1_000_000
+"""Lower keys are reserved for the `compete` step."""
+
+
+class StepFailed(Exception):  # noqa: N818 - a finding
+    """The adapter has a problem. The message describes it and says how to fix it."""
+
+
+class StepSkipped(Exception):  # noqa: N818 - a finding
+    """The step could not be run, or was inconclusive."""
+
+
+class NotApplicable(Exception):  # noqa: N818 - a finding
+    """The step tests an optional feature that the adapter does not use."""
+
+
+class Fixture:
+    """A cluster with one client per node, and the state that steps pass on to later steps.
+
+    `run_concurrent_clients` runs the workload briefly and returns its history.
+    """
+
+    def __init__(
+        self, test: Test, environment: Environment, system: System, compete: Callable[[], Awaitable[Sequence[Event]]]
+    ) -> None:
+        self.test = test
+        self.environment = environment
+        self.system = system
+        self.cluster = Cluster(environment, system)
+        self.run_concurrent_clients = compete
+        self.ready_ns = 0
+        """When the cluster began to serve."""
+        self.versions: list[object] = []
+        """The versions returned by successive updates of one key."""
+        self.last_written: tuple[int, object] | None = None
+        self.examples: dict[str, Event] = {}
+        """One invocation of each operation type that the workload performed."""
+        self._clients: dict[Node, Client] = {}
+        origin = environment.origin
+        self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
+        self.began_s = origin.wall_ns / 1e9 if origin else 0.0
+        """The wall-clock time at which the smoke test began, for comparison with file modification times."""
+
+    def new_key(self) -> int:
+        """Return an unused key."""
+        self._key += 1
+        return self._key
+
+    async def call(self, node: Node, method: str, *arguments: object) -> object:
+        """Call a method of the node's client and return the result. Converts its errors to `StepFailed`."""
+        try:
+            return await self.call_unchecked(node, method, *arguments)
+        except (Definite, Indefinite, UsageError) as error:
+            raise StepFailed(f"`{method}` {self.describe_error(error)}") from error
+
+    async def call_unchecked(self, node: Node, method: str, *arguments: object) -> object:
+        """Call a method of the node's client, and let its errors propagate."""
+        return await (await self.client(node)).call(method, *arguments)
+
+    async def client(self, node: Node) -> Client:
+        """Return the node's client, opening it on first use."""
+        if node not in self._clients:
+            self._clients[node] = self.system.open_client(self.environment, node, CALL_TIMEOUT_S)
+            await self._clients[node].open()
+        return self._clients[node]
+
+    def close(self) -> None:
+        """Close all open clients."""
+        for client in self._clients.values():
+            client.close()
+        self._clients.clear()
+
+    def describe_error(self, error: Exception, limit_s: float = CALL_TIMEOUT_S) -> str:
+        """Describe how a call failed, to follow the method's name in a message, with the line in the user's code."""
+        if isinstance(error, UsageError):
+            return f"failed: {error}"
+        if isinstance(error, UnrecordableResult):
+            return f"{error}; return values exactly as they were written"
+        if is_timeout(error.__cause__):
+            return f"did not return within {limit_s:g} s; set timeouts on its connections"
+        return f"raised {error}{self.error_location(error)}"
+
+    def error_location(self, error: BaseException) -> str:
+        """Return the line of the user's code where a call failed, in parentheses."""
+        return format_error_location(error.__cause__ or error, type(self.system))
+
+
+def without_version(answer: object) -> object:
+    """Return the value of an answer that may have a version."""
+    return answer.value if isinstance(answer, Versioned) else answer
+
+
+def short_repr(value: object) -> str:
+    return short(repr(value), 60)

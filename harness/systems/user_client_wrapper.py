@@ -1,0 +1,180 @@
+"""Wrap the clients that users write: plain classes with one blocking or async method per operation.
+
+This module enforces timeouts and maps exceptions to outcomes. `client_threads` decides where the methods run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from inspect import isawaitable, iscoroutine, iscoroutinefunction
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems import cas_objects
+from splitbrain.harness.systems.abort_on_adapter_bug import NO_CLIENT, EarlyErrorDetector
+from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.systems.client_threads import ClientLoops, ClientThread, TimedCoroutine
+
+
+class UnrecordableResult(Indefinite):
+    """A client method returned a value that cannot be written to the history as JSON."""
+
+
+class UserClient:
+    """Implements `systems.client.Client` by calling the methods of the object that `new` returns.
+
+    An exception of one of the `definite` types proves that the operation did not take effect. Any other exception, or a
+    timeout, leaves it indeterminate. The object may then be out of sync with its node, so the next call creates a new
+    one.
+    """
+
+    def __init__(
+        self,
+        new: Callable[[], object],
+        timeout_s: float,
+        definite: tuple[type[Exception], ...] = (),
+        loops: ClientLoops | None = None,
+        first_calls: EarlyErrorDetector | None = None,
+    ) -> None:
+        self._new = new
+        self.timeout_s = timeout_s
+        self._definite = definite
+        self._loops, self._first_calls = loops or ClientLoops(), first_calls or EarlyErrorDetector()
+        self._thread, self._loop = ClientThread(), self._loops.loop_for_new_client()
+        self._is_apart = self._loops.are_apart
+        self._client: object = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the user's object exists, and its loop matches the current choice of shared or separate loops."""
+        return self._client is not None and self._is_apart == self._loops.are_apart
+
+    async def open(self) -> None:
+        """Create the object, in the thread that will call it, since it may connect at once."""
+        creation = self._thread.submit(self._new)
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                created = await asyncio.wrap_future(creation)
+                client = (
+                    await asyncio.wrap_future(self._loop.submit(lambda: created)) if iscoroutine(created) else created
+                )
+        except UsageError:
+            raise
+        except Exception as error:  # without a client, no operation can have begun
+            self._loops.close(lambda: _discard_client(creation), self._thread, self._loop)
+            self._reset()
+            self._first_calls.record(NO_CLIENT, error, self._new)
+            raise Definite(_describe_error(error)) from error
+        self._client = client
+
+    async def call(self, operation: str, *arguments: object) -> object:
+        """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`."""
+        if not self.is_open:
+            self.close()
+            await self.open()
+        method = getattr(self._client, operation, None)
+        try:
+            result = _require_json(await self._call(operation, *arguments))
+        except (Definite, Indefinite) as error:
+            if isinstance(error, Indefinite):
+                self.close()
+            self._first_calls.record(operation, error.__cause__, method)
+            raise
+        self._first_calls.record(operation, None, method)
+        return result
+
+    async def _call(self, operation: str, *arguments: object) -> object:
+        """Call the user's method with a timeout, or emulate a missing method with `read` and `cas`."""
+        method = getattr(self._client, operation, None)
+        if method is None and operation in cas_objects.TRANSITIONS and hasattr(self._client, "cas"):
+            return await cas_objects.execute_with_cas(self._call, operation, *arguments)
+        if method is None:
+            raise UsageError(f"{type(self._client).__name__} has no method `{operation}`, which this workload calls")
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                if iscoroutinefunction(method):
+                    return await self._await(operation, lambda: method(*arguments))
+                result = await asyncio.wrap_future(self._thread.submit(lambda: method(*arguments)))
+                return await self._await(operation, lambda: result) if isawaitable(result) else result
+        except asyncio.CancelledError as error:
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise
+            raise Indefinite("CancelledError: raised by the client itself") from error
+        except (Definite, Indefinite, UsageError):
+            raise
+        except self._definite as error:
+            raise Definite(_describe_error(error)) from error
+        except Exception as error:  # whatever it is, the operation may have happened
+            self._loops.record_error(error)
+            raise Indefinite(_describe_error(error)) from error
+
+    async def _await(self, operation: str, call: Callable[[], Awaitable[object]]) -> object:
+        """Return the result of a coroutine, which runs on the client's loop."""
+        steps, timed_out = TimedCoroutine(call), False
+        try:
+            return await asyncio.wrap_future(self._loop.submit(lambda: steps))
+        except asyncio.CancelledError:
+            timed_out = True
+            raise
+        finally:
+            self._loops.record_call(operation, steps, timed_out)
+
+    def close(self) -> None:
+        """Call the user's `close` if there is one, release the event loop, and reset the client for reopening."""
+        if (close := getattr(self._client, "close", None)) is not None:
+            self._loops.close(close, self._thread, self._loop)
+        else:
+            self._loops.end(self._loop)
+        self._reset()
+
+    def _reset(self) -> None:
+        """Forget the user's object, and prepare a new thread and event loop for the next one."""
+        self._thread.end()
+        self._client = None
+        self._thread, self._loop = ClientThread(), self._loops.loop_for_new_client()
+        self._is_apart = self._loops.are_apart
+
+
+def _discard_client(creation: Future[Any]) -> object:
+    """Close a client that was created too late, or release what a failed constructor opened, to avoid leaking
+    connections.
+    """
+    if (error := creation.exception()) is not None:
+        traceback.clear_frames(error.__traceback__)
+        return None
+    client = creation.result()
+    return client.close() if hasattr(client, "close") and not iscoroutine(client) else None
+
+
+def _require_json(result: object) -> object:
+    """Return the result unchanged. Raises `UnrecordableResult` if it cannot be encoded as JSON."""
+    value = result.value if isinstance(result, Versioned) else result.actual if isinstance(result, Mismatch) else result
+    try:
+        msgspec.json.encode(value)
+    except Exception as error:
+        raise UnrecordableResult(f"returned a {type(value).__name__} that is no JSON value") from error
+    return result
+
+
+def is_timeout(error: BaseException | None) -> bool:
+    """Return whether the error is a bare `TimeoutError`, as raised when a call exceeds its timeout."""
+    return isinstance(error, TimeoutError) and not _safe_str(error)
+
+
+def _describe_error(error: Exception) -> str:
+    """Return the text under which an exception is recorded in the history."""
+    return "timed out" if is_timeout(error) else short(f"{type(error).__name__}: {_safe_str(error)}")
+
+
+def _safe_str(error: BaseException) -> str:
+    """Return `str(error)`, or a placeholder if that raises."""
+    try:
+        return str(error)
+    except Exception:  # noqa: BLE001 - a bug in the user's exception class
+        return "an error without a text"
