@@ -16,7 +16,6 @@ from splitbrain.checkers.budget import (
     PausableClock,
     interruptible_by,
 )
-from splitbrain.checkers.check_mistyped_replies import TypedCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
@@ -40,6 +39,7 @@ from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyT
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.models.queue_drain import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
+from splitbrain.checkers.recheck_without_mistyped import TypedCheck
 from splitbrain.checkers.result import Result, Verdict, ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000

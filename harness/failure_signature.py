@@ -17,7 +17,7 @@ from typing import Protocol
 
 import msgspec
 
-from splitbrain.harness.legacy_signatures import parse_rule_and_shape
+from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 _MAX_MESSAGE_LENGTH = 2000

@@ -43,7 +43,7 @@ PURE = [
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
     *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
-    *(ROOT / "harness" / "catalogue" / f"{name}.py" for name in ("cells", "row")),
+    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cells", "row")),
     *(
         ROOT / "harness" / "campaign" / f"{name}.py"
         for name in ("expand_plan", "gate", "performance_thresholds", "compare")

@@ -23,12 +23,12 @@ from splitbrain.checkers.linearizability.dispatch import ENGINES_IN_ORDER, WING_
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign import directory as campaign
-from splitbrain.harness.catalogue import sqlite_index as catalogue
 from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.report.page.document import CHARTS
 from splitbrain.harness.run import artefact
+from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.elections import Elections
-from splitbrain.checkers.raft.entries import TermStarts
+from splitbrain.checkers.raft.entry_tables import TermStarts
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.state_machine_rules import StateMachines
 from splitbrain.checkers.raft.trace_reader import Batch, Record, TraceError

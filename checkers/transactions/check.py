@@ -20,7 +20,7 @@ from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, bu
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.integer_encoding import Transactions, require_budget
+from splitbrain.checkers.transactions.integer_table import Transactions, require_budget
 from splitbrain.checkers.transactions.kernels.dependencies import RW
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,

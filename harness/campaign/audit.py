@@ -17,12 +17,12 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.expand_plan import select_shard
 from splitbrain.harness.campaign.gate import PlannedRuns
-from splitbrain.harness.catalogue.build_and_verify_row import RunRecord, find_missing_file, parse_run_name, read_record
-from splitbrain.harness.catalogue.cells import Job
-from splitbrain.harness.catalogue.legacy_names import upgrade_text
-from splitbrain.harness.catalogue.row import Row, count_outcomes
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import save, sync
+from splitbrain.harness.stored_runs.cells import Job
+from splitbrain.harness.stored_runs.row import Row, count_outcomes
+from splitbrain.harness.stored_runs.row_from_run_files import RunRecord, find_missing_file, parse_run_name, read_record
+from splitbrain.harness.stored_runs.upgrade_legacy_records import upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord, Count, Integer
 
 

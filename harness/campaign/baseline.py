@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.option_aliases import Spellings
-from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.option_aliases import Spellings
+from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 

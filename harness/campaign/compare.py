@@ -8,9 +8,9 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate import FailureGroup, group_failures
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 
 SLOWDOWN_FACTOR = 1.25
 """A median is reported if it grows by more than this factor. Runs of one cell vary less between campaigns."""

@@ -33,13 +33,13 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.campaign.plan import MAX_RUNS, NONE, Plan
-from splitbrain.harness.catalogue import legacy_names
-from splitbrain.harness.catalogue.campaign_run_records import Assignment, NameOrNone, Seed
-from splitbrain.harness.catalogue.cells import Cell, Job
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
+from splitbrain.harness.stored_runs import upgrade_legacy_records
+from splitbrain.harness.stored_runs.campaign_run_records import Assignment, NameOrNone, Seed
+from splitbrain.harness.stored_runs.cells import Cell, Job
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION
@@ -155,7 +155,7 @@ class CampaignDirectory:
             definition = untrusted_files.decode(file, content, Definition)
         except BadRecord as error:
             raise UsageError(f"{self.path}: not a campaign ({CAMPAIGN_FILE}: {error.reason})") from None
-        if legacy_names.is_legacy_plan(definition.plan):
+        if upgrade_legacy_records.is_legacy_plan(definition.plan):
             definition = _upgrade_definition(definition)
         if (problem := _compare_with_plan(definition)) is not None:
             raise UsageError(f"{file}: {problem}; restore the file, or start a new campaign")
@@ -260,9 +260,9 @@ def _upgrade_definition(definition: Definition) -> Definition:
     """Translate a definition written by version 0.1.0 to current names."""
     return msgspec.structs.replace(
         definition,
-        plan=legacy_names.upgrade_plan(definition.plan),
-        cells=[legacy_names.upgrade_cell(cell) for cell in definition.cells],
-        failed=[(legacy_names.upgrade_cell(cell), seed) for cell, seed in definition.failed],
+        plan=upgrade_legacy_records.upgrade_plan(definition.plan),
+        cells=[upgrade_legacy_records.upgrade_cell(cell) for cell in definition.cells],
+        failed=[(upgrade_legacy_records.upgrade_cell(cell), seed) for cell, seed in definition.failed],
     )
 
 

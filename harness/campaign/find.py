@@ -22,10 +22,10 @@ from splitbrain.harness.campaign.create import describe_plan_changes
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN, CampaignDirectory
 from splitbrain.harness.campaign.load_plan import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan import Gate
-from splitbrain.harness.catalogue.campaign_run_records import load_assignment
-from splitbrain.harness.catalogue.parse_time import format_time
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
+from splitbrain.harness.stored_runs.campaign_run_records import load_assignment
+from splitbrain.harness.stored_runs.parse_time import format_time
 from splitbrain.harness.untrusted_files import BadRecord, Timestamp
 
 _CAMPAIGN_NAME_PATTERN = rf"(?P<plan>.+)-(?P<time>{STAMP})"

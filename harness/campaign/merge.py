@@ -17,10 +17,10 @@ import msgspec
 
 from splitbrain.harness.campaign.audit import Audit, Summary, audit_campaign, summarise
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
-from splitbrain.harness.catalogue.build_and_verify_row import RunRecord
-from splitbrain.harness.catalogue.row import OUTCOMES_BY_SEVERITY, Row
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import save, stamp, sync
+from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row
+from splitbrain.harness.stored_runs.row_from_run_files import RunRecord
 
 _DRAFT_PREFIX = ".merging-"
 """The prefix of the hidden directory, which is followed by 16 hexadecimal digits."""

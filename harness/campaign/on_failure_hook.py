@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO
 
-from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import ARTEFACT, RESULTS
+from splitbrain.harness.stored_runs.row import Outcome, Row
 
 _TIMEOUT_S = 60.0
 _MAX_OUTPUT_LINES = 5

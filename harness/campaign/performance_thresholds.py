@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from splitbrain.harness.catalogue.row import Row
+from splitbrain.harness.stored_runs.row import Row
 
 _METRICS = {
     "p50": ("p50_ms", "time"),

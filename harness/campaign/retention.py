@@ -15,9 +15,9 @@ import msgspec
 
 from splitbrain.harness.campaign import safe_deletion
 from splitbrain.harness.campaign.plan import Keep
-from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
+from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.untrusted_files import require_inside
 
 _ROW_FILES = frozenset({"job.json", "row.json"})

@@ -19,9 +19,9 @@ from pathlib import Path
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
-from splitbrain.harness.catalogue.saved_run import read_json, read_results, read_test
 from splitbrain.harness.run.node_file_listing import list_node_files
 from splitbrain.harness.shrink import summary as shrink
+from splitbrain.harness.stored_runs.saved_run import read_json, read_results, read_test
 
 _OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")

@@ -264,7 +264,7 @@ def _run_campaign(
     from splitbrain.harness.campaign.baseline import EMPTY_BASELINE
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
-    from splitbrain.harness.campaign.shrinking import shrink_failures
+    from splitbrain.harness.campaign.shrink_new_failures import shrink_failures
     from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
     from splitbrain.harness.report.campaign_reports import write_campaign_reports
 

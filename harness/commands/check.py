@@ -294,7 +294,7 @@ def _check_path(request: FileCheck) -> FileResult:
     start = time.perf_counter()
     result = _check_history(request)
     if result.verdict is Verdict.VALID and request.path.is_dir():
-        from splitbrain.harness.catalogue.saved_run import read_results
+        from splitbrain.harness.stored_runs.saved_run import read_results
 
         saved = read_results(request.path)
         if saved is not None and (problem := saved.find_truncated_file(request.path)) is not None:

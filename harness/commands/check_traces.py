@@ -8,12 +8,12 @@ import msgspec
 from splitbrain.checkers.raft.check_traces import TRACE
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.commands.console.terminal import Terminal, printable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.judge import check_raft_invariants
 from splitbrain.harness.store import DEFINITION
+from splitbrain.harness.stored_runs.saved_run import read_results
 
 
 class _Nodes(msgspec.Struct):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads t
     from splitbrain.harness.campaign.directory import CampaignDirectory
     from splitbrain.harness.campaign.gate import GateDecision
     from splitbrain.harness.campaign.plan import Gate
-    from splitbrain.harness.catalogue.row import Row
+    from splitbrain.harness.stored_runs.row import Row
 
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
 

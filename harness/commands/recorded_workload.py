@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def counts_versions(directory: Path) -> bool:
     """Return whether the versions in a recorded run are known to count the updates of each key."""
-    from splitbrain.harness.catalogue.saved_run import read_test
+    from splitbrain.harness.stored_runs.saved_run import read_test
     from splitbrain.harness.systems import SYSTEMS
     from splitbrain.harness.systems.client import COUNTED
 
@@ -25,7 +25,7 @@ def read_recorded_isolation(path: Path, model: str) -> str | None:
     """Return the isolation level at which a recorded run was checked, or None if the path is no run of transactions."""
     if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
         return None
-    from splitbrain.harness.catalogue.isolation_level import read_isolation_level
+    from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
 
     return read_isolation_level(path)
 
@@ -39,7 +39,7 @@ def load_recorded_workload(directory: Path, isolation: str | None = None) -> Wor
     if not directory.is_dir():
         return None
     # Imported only for directories: the import takes longer than checking most histories.
-    from splitbrain.harness.catalogue.saved_run import read_test
+    from splitbrain.harness.stored_runs.saved_run import read_test
     from splitbrain.harness.workloads import WORKLOADS
     from splitbrain.harness.workloads.register import Register
 

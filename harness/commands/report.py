@@ -96,9 +96,9 @@ def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Pat
 def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) -> Path:
     """Write the HTML report of a campaign, and return its path. Raises `UsageError` if there is no such campaign."""
     from splitbrain.harness.campaign.find import find_campaign
-    from splitbrain.harness.catalogue import sqlite_index as catalogue
     from splitbrain.harness.report.campaign_page import render_campaign_page
     from splitbrain.harness.report.earlier_campaigns import load_campaign_history
+    from splitbrain.harness.stored_runs import sqlite_index as catalogue
 
     try:
         campaign = find_campaign(store, name)

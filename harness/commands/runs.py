@@ -7,13 +7,13 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.harness.catalogue.parse_time import parse_time
 from splitbrain.harness.commands.console.command_builder import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.stored_runs.parse_time import parse_time
 
 if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
-    from splitbrain.harness.catalogue.row import Row
+    from splitbrain.harness.stored_runs.row import Row
 
 
 def runs_command(
@@ -35,9 +35,9 @@ def runs_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """List runs, the newest first."""
-    from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
-    from splitbrain.harness.catalogue.sqlite_index import Filter, open_catalogue
     from splitbrain.harness.environments import ENVIRONMENTS
+    from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
+    from splitbrain.harness.stored_runs.sqlite_index import Filter, open_catalogue
 
     terminal = Terminal(json)
     verdicts = dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS])

@@ -16,9 +16,9 @@ def show_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Show a summary of one run, or the report of a campaign."""
-    from splitbrain.harness.catalogue.build_and_verify_row import read_run_row
-    from splitbrain.harness.catalogue.saved_run import read_results
     from splitbrain.harness.report.stored_runs_text import render_run_details
+    from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
+    from splitbrain.harness.stored_runs.saved_run import read_results
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)

@@ -12,7 +12,6 @@ from urllib.parse import quote
 from splitbrain.harness.campaign.audit import summarise
 from splitbrain.harness.campaign.compare import compare_campaigns, find_repeated_tests
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, evaluate_gate
-from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.escape import shell
 from splitbrain.harness.report.campaign_text import explain_verdict
 from splitbrain.harness.report.earlier_campaigns import CampaignHistory, describe_first_bad_version
@@ -35,6 +34,7 @@ from splitbrain.harness.report.verdict_charts import (
 )
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
+from splitbrain.harness.stored_runs.row import Outcome, Row
 
 _MAX_SLOWEST_RUNS = 5
 _MAX_FLAKY_TESTS = 10

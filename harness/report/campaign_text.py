@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.audit import RunSummary, Summary
 from splitbrain.harness.campaign.gate import GateDecision, join_truncated
-from splitbrain.harness.catalogue.parse_time import format_time
 from splitbrain.harness.escape import terminal
+from splitbrain.harness.stored_runs.parse_time import format_time
 
 _MAX_MISSING_SHOWN = 10
 _MAX_CRASHES_SHOWN = 10

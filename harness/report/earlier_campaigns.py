@@ -12,9 +12,9 @@ from splitbrain.harness.campaign.compare import find_failure_versions
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.campaign.gate import FailureGroup
-from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.catalogue.sqlite_index import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Catalogue, Filter
 
 
 class CampaignHistory(NamedTuple):

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import FailureGroup
-from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.run_text import timeline_lines
 from splitbrain.harness.report.shrink_text import render_shrunk_run
 from splitbrain.harness.shrink.summary import SHRUNK
+from splitbrain.harness.stored_runs.saved_run import read_results
 
 MAX_EXAMPLES = 5
 """The maximum number of kinds of failure that are shown in detail."""

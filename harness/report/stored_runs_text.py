@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 
-from splitbrain.harness.catalogue.row import Outcome, Row
-from splitbrain.harness.catalogue.saved_run import SavedResults
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.fault_results import Effect, FaultRow
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.report.run_text import check_lines
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.saved_run import SavedResults
 
 COLUMNS = ("began", "verdict", "seconds", "cell", "seed", "version", "run", "signature or reason")
 _MAX_FAULTS_SHOWN = 6

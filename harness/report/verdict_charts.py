@@ -9,11 +9,11 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, OUTCOMES_BY_SEVERITY, Outcome, Row
-from splitbrain.harness.catalogue.sqlite_index import CampaignCounts
 from splitbrain.harness.options import OPTIONS, format_value
 from splitbrain.harness.report.html_helpers import escape_html, render_table
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, OUTCOMES_BY_SEVERITY, Outcome, Row
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts
 
 _MAX_MARKS_PER_CELL = 400
 """If a cell has more runs than this, only the runs that are not valid get a mark."""

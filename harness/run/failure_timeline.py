@@ -18,11 +18,11 @@ import msgspec
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
 
 _MAX_OPERATIONS = 24

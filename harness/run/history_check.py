@@ -17,7 +17,7 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Identity, plain_words
-from splitbrain.harness.legacy_signatures import without_details
+from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation import DescribedViolation
 from splitbrain.harness.store import HISTORY

@@ -14,7 +14,6 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
 from splitbrain.harness.nemesis.nemesis_option import is_skipped
@@ -34,6 +33,7 @@ from splitbrain.harness.run.violation import (
     stall_violation,
     unserved_violation,
 )
+from splitbrain.harness.stored_runs.option_aliases import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test

@@ -16,7 +16,7 @@ from splitbrain.checkers.raft.check_traces import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
 from splitbrain.harness.agent.fault_measurements import ProcessExit
 from splitbrain.harness.failure_signature import Identity
-from splitbrain.harness.legacy_signatures import without_details
+from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import Stall
 from splitbrain.harness.systems.base import Problem

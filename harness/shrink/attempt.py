@@ -10,7 +10,6 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.saved_run import load_results
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.run import failure_timeline
@@ -21,6 +20,7 @@ from splitbrain.harness.run.replay import find_recurrence
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.store import RunDirectory
+from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.test import Test, validate_test
 
 _SHORT_RECOVERY_S = 6.0

@@ -7,7 +7,6 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -19,6 +18,7 @@ from splitbrain.harness.run.replay import build_replay_test
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test, node_names, validate_test, with_code, with_schedule
 from splitbrain.harness.workloads.base import MIN_WRITERS

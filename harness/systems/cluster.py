@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.legacy_signatures import without_details
+from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
 
 _STATUS_TIMEOUT_S = 0.5

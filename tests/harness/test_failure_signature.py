@@ -15,7 +15,7 @@ from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.fault_measurements import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
-from splitbrain.harness.legacy_signatures import parse_rule_and_shape, without_details
+from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import Exit

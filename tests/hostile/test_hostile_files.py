@@ -26,11 +26,11 @@ from splitbrain.harness import undo_log
 from splitbrain.harness.campaign.audit import Summary
 from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import Definition
-from splitbrain.harness.catalogue.campaign_run_records import Assignment
-from splitbrain.harness.catalogue.row import Row
 from splitbrain.harness.cli import call
 from splitbrain.harness.run.artefact import Artefact
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.stored_runs.campaign_run_records import Assignment
+from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.test import Test
 from support import SUPPORT
 

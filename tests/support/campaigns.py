@@ -13,10 +13,10 @@ import msgspec
 
 from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.harness.campaign.baseline import AcceptedFailure, Baseline
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import Outcome, Row
 
 CELL = Cell(env="sim", nodes=3, nemesis="partition,kill")
 STALE = Signature("linearizable", "a version goes back", "read")

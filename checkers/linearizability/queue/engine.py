@@ -19,7 +19,7 @@ from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_common as k
-from splitbrain.checkers.linearizability.queue.encoding import QueueRows, encode_operations
+from splitbrain.checkers.linearizability.queue.integer_columns import QueueRows, encode_operations
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 

@@ -22,7 +22,7 @@ from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
-from splitbrain.checkers.linearizability.register.encoding import (
+from splitbrain.checkers.linearizability.register.integer_columns import (
     BLIND_FAILED_CAS,
     FAILED_CAS,
     RegisterRows,

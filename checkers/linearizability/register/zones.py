@@ -27,7 +27,7 @@ from splitbrain.checkers.jit.loader import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
-from splitbrain.checkers.linearizability.register.encoding import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
+from splitbrain.checkers.linearizability.register.integer_columns import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 

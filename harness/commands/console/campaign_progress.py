@@ -10,8 +10,8 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
 from splitbrain.harness import escape
-from splitbrain.harness.catalogue.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.commands.console import terminal
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 
 _STATUS_INTERVAL_S = 10.0
 _COLOURS = {Outcome.INVALID: "red", Outcome.CRASH: "red"}

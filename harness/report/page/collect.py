@@ -28,16 +28,6 @@ from splitbrain.checkers.linearizability.counterexample import serialize
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
-from splitbrain.harness.catalogue.campaign_run_records import load_row
-from splitbrain.harness.catalogue.isolation_level import read_isolation_level
-from splitbrain.harness.catalogue.saved_run import (
-    SavedResults,
-    SavedTest,
-    convert_or_none,
-    read_events,
-    read_results,
-    read_test,
-)
 from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
@@ -68,6 +58,16 @@ from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.report.stored_runs_text import format_evidence
 from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
+from splitbrain.harness.stored_runs.campaign_run_records import load_row
+from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
+from splitbrain.harness.stored_runs.saved_run import (
+    SavedResults,
+    SavedTest,
+    convert_or_none,
+    read_events,
+    read_results,
+    read_test,
+)
 from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted_files import BadRecord, node_files
 from splitbrain.harness.workloads import WORKLOADS

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.saved_run import SavedResults
 from splitbrain.harness.report.html_helpers import escape_html
 from splitbrain.harness.report.page.chart_data import FaultPeriod, NodeTimeline, Period
 from splitbrain.harness.report.page.operation_columns import TimeScale
+from splitbrain.harness.stored_runs.saved_run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from splitbrain.harness.catalogue.parse_time import parse_time
-from splitbrain.harness.catalogue.row import CRASH_ENDINGS, Outcome
-from splitbrain.harness.catalogue.sqlite_index import CampaignCounts, Filter
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.web.run_index import StoreIndex
+from splitbrain.harness.stored_runs.parse_time import parse_time
+from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Filter
 from splitbrain.harness.systems import SYSTEMS
 
 RUNS_PER_PAGE = 100

@@ -15,11 +15,11 @@ from tempfile import TemporaryDirectory
 from types import TracebackType
 from typing import NamedTuple
 
-from splitbrain.harness.catalogue import sqlite_index as catalogue
-from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.catalogue.sqlite_index import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.report.web.single_flight import SingleFlightCache
+from splitbrain.harness.stored_runs import sqlite_index as catalogue
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Catalogue, Filter
 
 _REFRESH_INTERVAL_S = 1.0
 _REFRESH_WAIT_S = 0.1

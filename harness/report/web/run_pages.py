@@ -8,9 +8,9 @@ import time
 from pathlib import Path
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.saved_run import MAX_HISTORY_BYTES
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import HISTORY, PAGE, RESULTS, SUMMARY
+from splitbrain.harness.stored_runs.saved_run import MAX_HISTORY_BYTES
 from splitbrain.harness.untrusted_files import BadRecord
 
 _MAX_CONCURRENT_RENDERS = 2

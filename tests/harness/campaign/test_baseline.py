@@ -11,8 +11,8 @@ from splitbrain.harness.campaign import baseline
 from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
-from splitbrain.harness.catalogue.option_aliases import Spellings
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.stored_runs.option_aliases import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.definition import define_case
 from support.campaigns import CELL, STALE, accepting, summary

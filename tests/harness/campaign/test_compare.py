@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.campaign.compare import compare_campaigns, count_flaky, find_failure_versions
-from splitbrain.harness.catalogue.cells import Cell
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.stored_runs.cells import Cell
 from support.campaigns import CELL, STALE, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")

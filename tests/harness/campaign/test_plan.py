@@ -16,10 +16,10 @@ from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, e
 from splitbrain.harness.campaign.gate import list_required_faults
 from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan import Plan
-from splitbrain.harness.catalogue.cells import Cell, parse_run_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.stored_runs.cells import Cell, parse_run_command
 from splitbrain.harness.test import Test, node_names
 from support import ROOT
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.catalogue.saved_run import read_results
+from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 

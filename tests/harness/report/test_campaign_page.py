@@ -13,12 +13,12 @@ from splitbrain.harness.campaign.audit import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate import PlannedRuns
 from splitbrain.harness.campaign.load_plan import load_plan
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.row import Row
-from splitbrain.harness.catalogue.sqlite_index import CampaignCounts
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import CampaignHistory
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts
 from support.browser_page import Opened
 from support.campaigns import Rows
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.catalogue.saved_run import read_results
 from splitbrain.harness.report.page.chart_data import PageData
 from splitbrain.harness.report.page.collect import build_report
 from splitbrain.harness.report.page.operation_columns import sample_indexes
+from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.workloads.register import Register
 
 HOSTILE = '</script><script>alert(1)</script>" onload="alert(2)" \u202egnirts\u2066 &lt;b&gt;'

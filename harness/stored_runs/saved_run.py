@@ -20,9 +20,6 @@ from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.legacy_names import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
-from splitbrain.harness.catalogue.option_aliases import Spellings
-from splitbrain.harness.catalogue.row import Outcome
 from splitbrain.harness.environments.base import Node, Origin, Pair
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
@@ -30,6 +27,9 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault_results import FaultRow
 from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
+from splitbrain.harness.stored_runs.option_aliases import Spellings
+from splitbrain.harness.stored_runs.row import Outcome
+from splitbrain.harness.stored_runs.upgrade_legacy_records import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer
 
 T = TypeVar("T")

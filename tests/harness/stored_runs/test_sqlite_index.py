@@ -11,10 +11,10 @@ from contextlib import closing
 import msgspec
 import pytest
 
-from splitbrain.harness.catalogue import sqlite_index as catalogue
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.sqlite_index import Filter, open_catalogue
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.stored_runs import sqlite_index as catalogue
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.sqlite_index import Filter, open_catalogue
 from support.campaigns import CELL, STALE, save_rows
 
 RUN = ("run", "--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from splitbrain.harness.catalogue.saved_run import read_results, read_test
 from splitbrain.harness.options import RANDOM_TUNING
+from splitbrain.harness.stored_runs.saved_run import read_results, read_test
 from splitbrain.harness.systems import SYSTEMS, transaction_helpers
 
 

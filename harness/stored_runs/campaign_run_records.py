@@ -12,9 +12,9 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.legacy_names import is_legacy_record, upgrade_cell, upgrade_text
-from splitbrain.harness.catalogue.row import Row
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.upgrade_legacy_records import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.test import MAX_SEED
 from splitbrain.harness.untrusted_files import WORD, Count, Timestamp
 from splitbrain.harness.version import VERSION

@@ -18,9 +18,9 @@ from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.gate import FailureGroup, group_failures
 from splitbrain.harness.campaign.local_pool import terminate_process
 from splitbrain.harness.campaign.plan import Plan
-from splitbrain.harness.catalogue.saved_run import read_json
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
+from splitbrain.harness.stored_runs.saved_run import read_json
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import user_code_flags
 from splitbrain.harness.untrusted_files import require_inside

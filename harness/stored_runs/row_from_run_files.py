@@ -13,15 +13,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.catalogue.campaign_run_records import Assignment, load_assignment, load_row
-from splitbrain.harness.catalogue.cells import Cell, parse_run_command
-from splitbrain.harness.catalogue.row import (
-    CRASH_ENDINGS,
-    FINISHED_OUTCOMES,
-    Outcome,
-    Row,
-)
-from splitbrain.harness.catalogue.saved_run import (
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.run import check_state_file
+from splitbrain.harness.run.check_state_file import CheckState
+from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
+from splitbrain.harness.stored_runs.campaign_run_records import Assignment, load_assignment, load_row
+from splitbrain.harness.stored_runs.cells import Cell, parse_run_command
+from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, FINISHED_OUTCOMES, Outcome, Row
+from splitbrain.harness.stored_runs.saved_run import (
     Facts,
     SavedResults,
     load_results,
@@ -29,10 +28,6 @@ from splitbrain.harness.catalogue.saved_run import (
     read_results,
     read_test,
 )
-from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state_file
-from splitbrain.harness.run.check_state_file import CheckState
-from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
 
 RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"

@@ -17,18 +17,18 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import msgspec
 
-from splitbrain.harness.catalogue.build_and_verify_row import read_run_row
-from splitbrain.harness.catalogue.cells import Cell
-from splitbrain.harness.catalogue.row import Outcome, Row
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.store import is_link_name
+from splitbrain.harness.stored_runs.cells import Cell
+from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord, is_text, require_file
 
 FILE = "catalogue.sqlite"
 SCHEMA = 2
-"""Schema 1 stored the runs of version 0.1.0 under their old names (see `legacy_names`)."""
+"""Schema 1 stored the runs of version 0.1.0 under their old names (see `upgrade_legacy_records`)."""
 _BUSY_TIMEOUT_S = 30.0
 _MTIME_GRANULARITY_NS = 2_000_000_000
 """A folder that was modified more recently than this may change again without getting a new modification time."""
