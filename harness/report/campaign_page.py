@@ -13,6 +13,13 @@ from splitbrain.harness.campaign.audit import summarise
 from splitbrain.harness.campaign.compare import compare_campaigns, find_repeated_tests
 from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, evaluate_gate
 from splitbrain.harness.escape import shell
+from splitbrain.harness.report.campaign_charts import (
+    find_varied_axes,
+    format_axes,
+    render_marks,
+    render_matrix,
+    render_trend,
+)
 from splitbrain.harness.report.campaign_text import explain_verdict
 from splitbrain.harness.report.earlier_campaigns import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.html_helpers import (
@@ -25,13 +32,6 @@ from splitbrain.harness.report.html_helpers import (
     render_table_section,
 )
 from splitbrain.harness.report.shrink_text import render_shrunk_run
-from splitbrain.harness.report.verdict_charts import (
-    find_varied_axes,
-    format_axes,
-    render_marks,
-    render_matrix,
-    render_trend,
-)
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.row import Outcome, Row

@@ -17,7 +17,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
-from splitbrain.harness.systems.decode_stored import decode_stored
+from splitbrain.harness.systems.decode_client_value import decode_stored
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection

@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.harness.systems.cas_objects import append_element
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.decode_stored import decode_stored
+from splitbrain.harness.systems.decode_client_value import decode_stored
 
 WORKLOADS = ("list-append", "rw-register")
 Steps = Sequence[Sequence[Any]]

@@ -20,7 +20,7 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
-from splitbrain.harness.systems.decode_stored import decode_stored
+from splitbrain.harness.systems.decode_client_value import decode_stored
 
 _TIMEOUT_S = 5.0
 _SRVR_TIMEOUT_S = 0.1

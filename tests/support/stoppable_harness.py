@@ -1,6 +1,6 @@
 """A harness that stops at one step of its first fault, to be killed there.
 
-python stopping.py STEP MARK run --env ENVIRONMENT ...      MARK is a file that is created when it has stopped
+python stoppable_harness.py STEP MARK run --env ENVIRONMENT ...   MARK is a file that is created when it has stopped
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def test_the_power_fails_at_every_step_of_a_sync():
     assert run.verdict != "invalid", run.reason
 
 
-@pytest.mark.parametrize(("kind", "action"), [("cut", "isolate"), ("power", "kill"), ("replay", "replay")])
+@pytest.mark.parametrize(("kind", "action"), [("cut", "isolate"), ("power", "kill"), ("replay", "redeliver_packets")])
 def test_a_strike_that_does_nothing_makes_the_run_inconclusive(kind, action, monkeypatch):
     async def pretend(*_):
         return True
