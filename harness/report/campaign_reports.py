@@ -18,9 +18,7 @@ from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
 
 def write_campaign_reports(campaign: CampaignDirectory) -> None:
-    """Write `report.md` and `report.html_helpers` for a finished campaign, from its rows and those of earlier
-    campaigns.
-    """
+    """Write `report.md` and `report.html` for a finished campaign, from its rows and those of earlier campaigns."""
     with catalogue.open_catalogue(campaign.store) as index:
         index.refresh()
         history = load_campaign_history(campaign, index)
