@@ -1,8 +1,8 @@
 """A probe that measures what a packet queue does to real packets. Standard library only, so it also runs in containers.
 
-    packet_probe.py echo ADDRESS                          send everything back, over TCP and UDP, until killed
-    packet_probe.py own NUMBER TRAFFIC SEED               own a queue until stdin ends, then print its counters
-    packet_probe.py measure OWN PEER PLAN   measure OWN <- PEER before, during and after a fault, as JSON
+    packet_probe.py echo ADDRESS             send everything back, over TCP and UDP, until killed
+    packet_probe.py own NUMBER TRAFFIC SEED  own a queue until stdin ends, then print its counters
+    packet_probe.py measure OWN PEER PLAN    measure OWN <- PEER before, during and after a fault, as JSON
 
 PLAN is a `Plan` as JSON. Only packets from PEER to OWN are affected, so a round trip is affected once. Both sockets are
 opened before the fault and used until the end.
@@ -26,10 +26,10 @@ from dataclasses import asdict
 from random import Random
 from typing import TypedDict
 
+from agent.iptables_rules import loss_rules, queue_rules
 from agent.netlink import QueueSocket
-from agent.queue import PacketQueue
-from agent.rules import loss_rules, queue_rules
-from agent.traffic import Traffic
+from agent.nfqueue import PacketQueue
+from agent.traffic_shaping import Traffic
 
 PORT = 7777
 CHAIN = "SB-wire"
