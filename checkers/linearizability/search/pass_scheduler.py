@@ -224,7 +224,7 @@ class FrontierSearch:
     def _reject(
         self, blocked: int, core: tuple[int, ...] = (), sentence: str = "", states: tuple[State, ...] = ()
     ) -> Decision:
-        """Return a negative decision, marked as exhaustive, in which operation `blocked` cannot be placed."""
+        """Return a negative decision, marked as exhaustive, in which operation `blocked` cannot be linearized."""
         return Decision(
             Answer.NOT_LINEARIZABLE,
             self.name,
