@@ -47,7 +47,7 @@ from splitbrain.checkers import Budget, History, Model, Operation, check, format
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.jit.loader import load_numba_backend
+from splitbrain.checkers.jit.load_backend import load_numba_backend
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.register import zones as unique_register

@@ -20,14 +20,15 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
-from splitbrain.checkers.linearizability.dispatch import (
-    is_automatic,
-    require_engine,
-)
-from splitbrain.checkers.linearizability.verify_decisions import build_timeout_result, check_keys
+from splitbrain.checkers.linearizability.check import build_timeout_result, check_keys
+from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.witness_replay import replay
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.error_reporting_wrapper import (
+from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
+from splitbrain.checkers.models.normalize_replies import normalize_history
+from splitbrain.checkers.models.queue_drain import DRAIN, find_reordered_dequeues, stricter_drain_histories
+from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
+from splitbrain.checkers.models.validating_wrapper import (
     BuiltInStep,
     UserStep,
     is_built_in,
@@ -35,10 +36,6 @@ from splitbrain.checkers.models.error_reporting_wrapper import (
     report_model_errors,
     wrap_model,
 )
-from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
-from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.queue_drain import DRAIN, find_reordered_dequeues, stricter_drain_histories
-from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
 from splitbrain.checkers.recheck_without_mistyped import TypedCheck
 from splitbrain.checkers.result import Result, Verdict, ViolationSource
 
@@ -137,7 +134,7 @@ def _diagnose_violation(result: Result) -> Result:
     violation = result.violation
     if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
         return result
-    from splitbrain.checkers.anomalies.classify import Diagnoser
+    from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser
 
     with suppress(BudgetExceededError):
         return result.with_violation(Diagnoser(violation.source).diagnose(violation))

@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from splitbrain.checkers.anomalies.classify import Diagnoser, KeyAnomalies
+from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser, KeyAnomalies
 from splitbrain.checkers.anomalies.legacy_rule_and_shape import BrokenRule
 from splitbrain.checkers.anomalies.rule_and_shape import find_violated_rule
 from splitbrain.checkers.api import check_source
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linearizability.verify_decisions import has_completed_operation
+from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.error_reporting_wrapper import wrap_model
+from splitbrain.checkers.models.validating_wrapper import wrap_model
 from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource
 
 MAX_ROUNDS = 10

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from msgspec import UNSET, structs
 
-from splitbrain.checkers.anomalies.classify import LOSSES
+from splitbrain.checkers.anomalies.classify_and_remove import LOSSES
 from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible, interruptible_by
 from splitbrain.checkers.distinct_violations import Violations, find_all_violations

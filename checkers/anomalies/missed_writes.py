@@ -21,10 +21,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.models.counter import reports_total
+from splitbrain.checkers.models.collection_helpers import as_elements
+from splitbrain.checkers.models.counter_checker import reports_total
 from splitbrain.checkers.models.find_stale_reads import Observation, Update, find_stale_observations
 from splitbrain.checkers.models.registers import cell_access, value_after
-from splitbrain.checkers.models.shared_model_hooks import as_elements
 
 LAG_MARGIN = 2
 """The longest lag in a history is only a sample, so a stale read may be somewhat further behind."""

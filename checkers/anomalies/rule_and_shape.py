@@ -4,12 +4,12 @@ Signatures are made from these, and baselines store signatures, so the answer fo
 Neither contains anything that varies by chance: keys, values, times, processes or error messages.
 """
 
-from splitbrain.checkers.anomalies.classify import VERSIONED_REGISTERS
+from splitbrain.checkers.anomalies.classify_and_remove import VERSIONED_REGISTERS
 from splitbrain.checkers.anomalies.legacy_rule_and_shape import UNEXPLAINED, BrokenRule, legacy_rule
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 from splitbrain.checkers.result import Violation
 
 VERSION_GOES_BACK = "a version goes back"

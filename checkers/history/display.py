@@ -25,7 +25,7 @@ def format_value(value: object, depth: int = 0) -> str:
         return _truncate(repr(value))
     if cls is bool:
         return "true" if value else "false"
-    if isinstance(value, str) and cls.__module__ in ("builtins", "splitbrain.checkers.formats.edn_parser"):
+    if type(value) is str:
         return _format_string(value)
     if depth > MAX_DEPTH:
         return "..."

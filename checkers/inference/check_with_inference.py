@@ -18,13 +18,13 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
 from splitbrain.checkers.inference.init_option import InitialValue
+from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
+from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
-from splitbrain.checkers.linearizability.verify_decisions import has_completed_operation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey
 from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.normalize_replies import normalize_history, refusal_detector
-from splitbrain.checkers.models.unknown_initial_value import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
 from splitbrain.checkers.result import IsolationAnomaly, Result, Verdict, Violation
 
 AUTO = "auto"

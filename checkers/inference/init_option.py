@@ -11,9 +11,9 @@ from splitbrain.checkers.formats.edn_parser import read_all
 from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
+from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.multi_register import register_names
-from splitbrain.checkers.models.unknown_initial_value import MODELS_WITH_UNKNOWN_INITIAL
 
 MODELS_WITH_MAP_STATE = ("multi-register", "bank")
 UNKNOWN = "unknown"

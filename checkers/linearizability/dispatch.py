@@ -19,7 +19,7 @@ from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS
+from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.linearizability import witness_replay
@@ -29,8 +29,8 @@ from splitbrain.checkers.linearizability.prechecks import reject_by_parts, rejec
 from splitbrain.checkers.linearizability.register import zones
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
-from splitbrain.checkers.models.error_reporting_wrapper import is_built_in
 from splitbrain.checkers.models.queues import QUEUES
+from splitbrain.checkers.models.validating_wrapper import is_built_in
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch

@@ -15,11 +15,11 @@ from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.linearizability.counterexample.find import is_confirmed
+from splitbrain.checkers.linearizability.counterexample.find_and_confirm import is_confirmed
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.models import Illegal, Model, State, get
-from splitbrain.checkers.models.error_reporting_wrapper import wrap_model
+from splitbrain.checkers.models.validating_wrapper import wrap_model
 from splitbrain.checkers.result import Result
 
 Effect = Literal["must", "may", "cannot", "undecided"]

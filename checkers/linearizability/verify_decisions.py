@@ -1,4 +1,4 @@
-"""Check each key with an engine, and verify the engine's decision.
+"""Verify an engine's decision, by replaying its witness or confirming its counterexample.
 
 A valid verdict requires a witness that was replayed against the model. An invalid verdict requires a counterexample
 that the Wing-Gong search has rejected. That does not verify the choice of the counterexample's operations: each engine
@@ -7,7 +7,7 @@ force.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -19,76 +19,19 @@ from splitbrain.checkers.history.columnar.columns import LazyOperations, materia
 from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizability.combine_keys import combine_results, format_invalid_reason
+from splitbrain.checkers.linearizability.combine_keys import format_invalid_reason
 from splitbrain.checkers.linearizability.decision import Answer, Decision
-from splitbrain.checkers.linearizability.dispatch import (
-    SEARCH,
-    KeyDecisions,
-    decide,
-    find_relevant_indexes,
-    is_automatic,
-)
-from splitbrain.checkers.linearizability.witness_batch_replay import verify_batch
+from splitbrain.checkers.linearizability.dispatch import SEARCH, decide, find_relevant_indexes, is_automatic
 from splitbrain.checkers.linearizability.witness_replay import REPLAY_OUT_OF_BUDGET, is_valid_columnar_witness, replay
 from splitbrain.checkers.models import Model, ModelError
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep, is_built_in
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep, is_built_in
 from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason
 
 COLUMNAR_REPLAY_MIN_OPERATIONS = 5_000
 IMPURE_STEP_HINT = "is its step pure, and does it read only the fields that `checkers.models.model` allows?"
 
 
-def check_keys(history: History, model: Model, engine: str, all_keys: bool, meter: Meter) -> Result:
-    """Check the keys one by one, and combine their results. The arguments have been validated."""
-    if not has_completed_operation(history, model):
-        return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
-    results: list[Result] = []
-    try:
-        decisions = KeyDecisions(history, model, engine, meter)
-        batch = verify_batch(decisions, model)
-        for result in _verify_each_key(
-            decisions.iterate_from(batch.count if batch else 0), history, model, engine, meter
-        ):
-            results.append(result)
-            if result.verdict is Verdict.INVALID and not all_keys:
-                break
-            if result.verdict is Verdict.UNKNOWN and meter.seconds_left == 0:
-                break
-    except BudgetExceededError as error:
-        if not any(key_result.verdict is Verdict.INVALID for key_result in results):
-            return build_timeout_result(error, len(history))
-    keys = len(history.columns.keys) if model.splits_keys else 1
-    return results[0] if keys < 2 else combine_results(results, keys, history, batch)
-
-
-def _verify_each_key(
-    decisions: Iterable[tuple[History, Decision]], history: History, model: Model, engine: str, meter: Meter
-) -> Iterator[Result]:
-    """Yield the verified result for each key's decision."""
-    steps_before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
-    for part, decision in decisions:
-        may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
-        meter.may_compile &= not may_time_out  # compiling cannot be interrupted, and the confirmation must end in time
-        with interruptible_by(meter.with_grace() if may_time_out else meter):
-            result = _verify_decision(part, decision, model, engine, meter, meter.steps - steps_before, span)
-        yield result
-        steps_before = meter.steps
-
-
-def has_completed_operation(history: History, model: Model) -> bool:
-    """Return whether any relevant operation returned."""
-    returned = (~code for code in history.columns.events if code < 0)
-    return any(model.is_relevant(history.operations[index]) for index in returned)
-
-
-def build_timeout_result(error: BudgetExceededError, operations: int) -> Result:
-    """Return the unknown result of a check whose time ran out during a pass over the history."""
-    return Result(
-        verdict=Verdict.UNKNOWN, reason=f"{error} in a pass over the history", engine="none", operations=operations
-    )
-
-
-def _verify_decision(
+def verify_decision(
     history: History, decision: Decision, model: Model, engine: str, meter: Meter, steps: int, span: TimeSpan
 ) -> Result:
     """Return the result for one key, after replaying the decision's witness or confirming its counterexample."""
@@ -116,7 +59,7 @@ def _verify_decision(
         not decision.is_exhaustive and is_automatic(engine) and meter.read_clock()
     ):  # ask an engine that tries every order
         second_opinion = decide(history, model, SEARCH.name, meter)
-        return _verify_decision(history, second_opinion, model, SEARCH.name, meter, steps, span)
+        return verify_decision(history, second_opinion, model, SEARCH.name, meter, steps, span)
     is_limited = meter.budget != Budget()
     if not is_limited and not is_built_in(model.step):
         raise ModelError(
@@ -135,7 +78,7 @@ def _confirm_violation(
 ) -> Violation | None:
     """Return a confirmed violation: minimized if there is time, else the engine's core, else None."""
     # These are slow to import, and a valid history does not need them.
-    from splitbrain.checkers.linearizability.counterexample.find import confirm_core
+    from splitbrain.checkers.linearizability.counterexample.find_and_confirm import confirm_core
     from splitbrain.checkers.linearizability.counterexample.shortest_prefix import MAX_BISECTED_OPERATIONS
 
     core = partial(confirm_core, history, history.at(indexes), key, model, decision, meter, span)
@@ -150,7 +93,7 @@ def _find_minimal_violation(
     history: History, indexes: Sequence[int], key: Key, model: Model, decision: Decision, meter: Meter, span: TimeSpan
 ) -> Violation | None:
     """Return a minimized violation among the operations at these indexes, or None if none is confirmed in time."""
-    from splitbrain.checkers.linearizability.counterexample.find import find_counterexample
+    from splitbrain.checkers.linearizability.counterexample.find_and_confirm import find_counterexample
 
     if meter.seconds_left == 0:
         return None

@@ -12,7 +12,7 @@ from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, find_relevant_indexes
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 from splitbrain.checkers.result import Result, Verdict, valid_reason
 
 MIN_BATCH_KEYS = 32

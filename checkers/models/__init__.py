@@ -12,8 +12,8 @@ from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
 from splitbrain.checkers.models.queues import priority_queue, queue, stack, unordered_queue
+from splitbrain.checkers.models.register_with_revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
-from splitbrain.checkers.models.revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.sets import set_model
 from splitbrain.checkers.models.transactions import list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids

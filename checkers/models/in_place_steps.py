@@ -9,11 +9,11 @@ from heapq import heappop, heappush
 from typing import Any
 
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
 from splitbrain.checkers.models.model import ILLEGAL, Model, State, Step
 from splitbrain.checkers.models.multi_register import apply_micro_ops
 from splitbrain.checkers.models.queues import Bag, can_return, priority_key, require_not_null
 from splitbrain.checkers.models.sets import is_legal_read
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 
 
 def make_in_place_step(model: Model) -> tuple[Any, Step]:

@@ -11,8 +11,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, freeze_initial
-from splitbrain.checkers.models.shared_model_hooks import string_satisfiable
+from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Predicate, Projections, State, freeze_initial
 
 GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append"})
 
@@ -29,7 +28,7 @@ def kv(initial: object = None) -> Model:
         overwrites=PUTS,
         normalizer=_unseen_normalizer,
         appends=APPENDS if isinstance(start, str) else frozenset(),
-        satisfiable=string_satisfiable(start),
+        satisfiable=_string_satisfiable(start),
         find_anomaly=stale_read_finder(lambda op: _cell_access(None, op), lambda _: start, PUTS),
         relaxed=Model("loose-kv", (start, False), _relaxed_kv_step, reads=GETS),
     )
@@ -52,7 +51,7 @@ def kv_unsplit(initial: object = None) -> Model:
         per_key=False,
         normalizer=_unseen_normalizer_by_key,
         footprint=attrgetter("key"),
-        satisfiable=string_satisfiable(start),
+        satisfiable=_string_satisfiable(start),
         projections=Projections(
             names=lambda op: (op.key,),
             model=lambda _: kv(start),
@@ -173,3 +172,30 @@ def _kv_unsplit_step(start: State, state: State, operation: Operation) -> State 
     if isinstance(after, Illegal) or after is before:
         return ILLEGAL if isinstance(after, Illegal) else state
     return frozenset({**strings, operation.key: after}.items())
+
+
+def _string_satisfiable(initial: State) -> Callable[[Iterable[Operation]], Predicate]:
+    """Return `satisfiable` for strings.
+
+    A `get` must return the initial string, a string that was put, or a string that ends with an appended value.
+    """
+
+    def satisfiable(operations: Iterable[Operation]) -> Predicate:
+        puts: dict[object, set[State]] = {}
+        appended: dict[object, set[str]] = {}
+        for op in operations:
+            if op.f == "put":
+                puts.setdefault(op.key, set()).add(op.value)
+            elif op.f == "append":
+                appended.setdefault(op.key, set()).add(str(op.value))
+        suffixes_by_key = {key: tuple(suffixes) for key, suffixes in appended.items()}
+
+        def is_possible(operation: Operation) -> bool:
+            string, key = operation.result, operation.key
+            if operation.f != "get" or operation.status != "ok" or string == initial or string in puts.get(key, ()):
+                return True
+            return isinstance(string, str) and string.endswith(suffixes_by_key.get(key, ()))
+
+        return is_possible
+
+    return satisfiable

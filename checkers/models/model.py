@@ -19,6 +19,7 @@ from warnings import warn
 from splitbrain.checkers.history.hashable_values import NotAValueError, freeze
 from splitbrain.checkers.history.operation import Operation
 
+Predicate = Callable[[Operation], bool]
 State = Hashable
 
 
@@ -157,7 +158,7 @@ class Model(Hints):
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
     """Set by `projected`: the name of the projection, in a tuple."""
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
-    """The model as first constructed. `dataclasses.replace` copies this field, which lets `error_reporting_wrapper`
+    """The model as first constructed. `dataclasses.replace` copies this field, which lets `validating_wrapper`
     detect inherited hints that may not hold for the modified model.
     """
 

@@ -16,10 +16,18 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
-from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, Projections, State, freeze_initial
+from splitbrain.checkers.models.model import (
+    ILLEGAL,
+    Illegal,
+    Model,
+    ModelError,
+    Predicate,
+    Projections,
+    State,
+    freeze_initial,
+)
 from splitbrain.checkers.models.registers import cas_register
 
-Predicate = Callable[[Operation], bool]
 Effects = dict[State, tuple[State | UnsetType, State | UnsetType]]
 MIN_CACHED_REGISTERS = 16
 READS = frozenset({"r", "read"})

@@ -1,15 +1,15 @@
 """Queue and stack models. A dequeue or pop returns null if the collection is empty."""
 
 from bisect import bisect
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from numbers import Number
 from typing import Any, Final
 
 from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.collection_helpers import INSERTIONS, as_items, collection_satisfiable
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, freeze_initial
-from splitbrain.checkers.models.shared_model_hooks import INSERTIONS, as_items, collection_satisfiable, queue_values_of
 
 QUEUES: Final = ("queue", "stack", "priority-queue", "unordered-queue")
 Values = tuple[Any, ...]
@@ -50,7 +50,7 @@ def _make_model(
         datatype=name,
         operations=frozenset({insert, remove}),
         satisfiable=collection_satisfiable(start),
-        values_of=queue_values_of(start),
+        values_of=_queue_values_of(start),
     )
 
 
@@ -163,3 +163,21 @@ def _multiplicity(bag: Bag, value: State) -> int:
     while (value, count) in bag:
         count += 1
     return count
+
+
+def _queue_values_of(initial: State) -> Callable[[Operation], tuple[State, ...] | None]:
+    """Return `values_of` for queues and stacks: the value that an operation inserted or removed.
+
+    Deleting all operations on one value does not change the results of the others, since the remaining values keep
+    their order. Null counts as a value, whether it was dequeued or the queue was empty. An indeterminate dequeue or
+    pop, which may have removed any value, cannot be deleted, and neither can operations on initial values.
+    """
+    initial_values = frozenset(as_items(initial))
+
+    def values_of(operation: Operation) -> tuple[State, ...] | None:
+        if operation.f not in INSERTIONS and operation.status != "ok":
+            return None
+        value = operation.value if operation.f in INSERTIONS else operation.result
+        return None if value in initial_values else (value,)
+
+    return values_of

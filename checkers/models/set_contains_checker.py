@@ -21,8 +21,8 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
+from splitbrain.checkers.models.collection_helpers import as_elements
 from splitbrain.checkers.models.model import Anomaly, ModelError
-from splitbrain.checkers.models.shared_model_hooks import as_elements
 
 BEFORE, ADD, DURING, REMOVE, AFTER = range(5)  # the order of linearization points with the same rank
 LinearizationPoint = tuple[int, int, Operation]

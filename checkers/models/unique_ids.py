@@ -4,8 +4,8 @@ from collections.abc import Hashable, Sequence
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.collection_helpers import as_items
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, freeze_initial
-from splitbrain.checkers.models.shared_model_hooks import as_items
 
 
 def unique_ids(initial: object = None) -> Model:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.elections import Elections
 from splitbrain.checkers.raft.entry_tables import TermStarts
+from splitbrain.checkers.raft.membership import Membership
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.state_machine_rules import StateMachines
 from splitbrain.checkers.raft.trace_reader import Batch, Record, TraceError
@@ -24,6 +25,7 @@ class Rules:
         self._cluster = cluster
         self._elections = elections = Elections(cluster, terms)
         self._replication = replication = Replication(cluster, terms, elections)
+        self._membership = membership = Membership(cluster, terms, elections)
         self._state_machines = state_machines = StateMachines(cluster, terms, elections, replication)
         self._handlers: dict[str, Callable[[NodeState, Record], None]] = {
             "vote": elections.on_vote,
@@ -34,7 +36,7 @@ class Rules:
             "save": replication.save,
             "ack": replication.ack,
             "commit": self._on_commit,
-            "config": replication.config,
+            "config": membership.config,
             "apply": state_machines.apply,
             "snapshot_save": self._on_snapshot_save,
             "snapshot_install": state_machines.install,
@@ -47,7 +49,7 @@ class Rules:
         """Check a saved snapshot, and its voters if the record lists them."""
         self._state_machines.snapshot(node, record)
         if record.config:
-            self._replication.check_voters(node, record)
+            self._membership.check_voters(node, record)
 
     def observe(self, batch: Batch) -> None:
         """Check the next records, ignoring unknown kinds. Raises TraceError if the sequence numbers have a gap."""

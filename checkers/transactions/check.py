@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import OK
-from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS, get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS, get_python_backend, load_numba_backend
 from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
@@ -20,7 +20,8 @@ from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, bu
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.integer_table import Transactions, require_budget
+from splitbrain.checkers.transactions.infer_dependencies import Transactions
+from splitbrain.checkers.transactions.integer_table import require_budget
 from splitbrain.checkers.transactions.kernels.dependencies import RW
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,

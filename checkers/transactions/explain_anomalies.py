@@ -20,7 +20,7 @@ from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_steps, recorded_steps
 from splitbrain.checkers.result import MAX_ROWS, Case, Dependency, IsolationAnomaly, Transaction
 from splitbrain.checkers.transactions import levels
-from splitbrain.checkers.transactions.integer_table import Transactions
+from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import dependencies
 from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.levels import CYCLE_NAMES, LEVELS, Cycle, Level, Link, WriteOrder

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.transactions.integer_table import Transactions
+from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import cycles, replay
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link

@@ -15,15 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.generator import (
-    After,
-    Generator,
-    Step,
-    Synchronize,
-    nemesis,
-    operations,
-    phases,
-)
+from splitbrain.harness.generator import After, Generator, Step, Synchronize, nemesis, operations, phases
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import RecurringFault

@@ -16,7 +16,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.hashable_values import thaw
 from splitbrain.checkers.models import Model, ModelError
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 from splitbrain.checkers.result import Verdict, Violation
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import decide
 from support.waiting import only_builder

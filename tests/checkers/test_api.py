@@ -22,7 +22,7 @@ from splitbrain.checkers import (
     merge,
     models,
 )
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
 from support import ROOT
 

@@ -224,7 +224,7 @@ def test_no_signature_depends_on_what_is_printed(monkeypatch, model, operations,
     monkeypatch.setattr(Violation, "table", lambda self: "a window")
     monkeypatch.setattr(display, "format_value", lambda value, depth=0: "a value")
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.counterexample.find.format_sentence", lambda *_: "it cannot be"
+        "splitbrain.checkers.linearizability.counterexample.find_and_confirm.format_sentence", lambda *_: "it cannot be"
     )
     assert found(*operations, model=model) == signature
 

@@ -28,7 +28,7 @@ from tempfile import TemporaryDirectory
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.history import prefix_operations
-from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide

@@ -34,9 +34,9 @@ from splitbrain.checkers.linearizability.counterexample.shortest_prefix import (
 )
 from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.collection_helpers import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.queues import QUEUES
-from splitbrain.checkers.models.shared_model_hooks import INSERTIONS
 
 MAX_LATER_RETURNS = 64  # after an anomaly, among which to look for the first that proves it
 

@@ -11,7 +11,7 @@ from splitbrain.checkers.history.display_times import TimeFormatter
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.counterexample.partial_linearization import find_longest_partial_linearization
-from splitbrain.checkers.linearizability.counterexample.value_graph import (
+from splitbrain.checkers.linearizability.counterexample.value_precedence_graph import (
     add_writers,
     build_value_graph,
     find_shortest_cycle,

@@ -23,7 +23,7 @@ from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k

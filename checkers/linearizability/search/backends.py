@@ -4,7 +4,12 @@ import sys
 from functools import cache
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.jit.loader import JIT_MIN_OPERATIONS, clock_paused, get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import (
+    JIT_MIN_OPERATIONS,
+    clock_paused,
+    get_python_backend,
+    load_numba_backend,
+)
 from splitbrain.checkers.jit.python_backend import Backend
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend

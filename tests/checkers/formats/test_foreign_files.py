@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.checkers import History, Operation, check, formats, models
 from splitbrain.checkers.history.timestamps import parse_timestamp
-from splitbrain.checkers.models.unknown_initial_value import candidate_initial_values
+from splitbrain.checkers.inference.initial_value_candidates import candidate_initial_values
 from support.check_command import run
 from support.checker_oracle import is_linearizable, register_history
 

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import load_numba_backend
+from splitbrain.checkers.jit.load_backend import load_numba_backend
 
 
 def double(number):

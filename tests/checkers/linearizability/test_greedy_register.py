@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import register_history

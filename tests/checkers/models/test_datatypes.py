@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Operation, Verdict, check, models
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
 
 

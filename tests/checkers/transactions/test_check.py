@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.loader import get_python_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.integer_table import Transactions
+from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.levels import LEVELS, get_level
 from support import ROOT
 from support.isolation_oracle import compare, random_history, recorded, replay

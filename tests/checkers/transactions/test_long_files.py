@@ -11,7 +11,7 @@ from splitbrain.checkers import Budget, Event, History, HistoryError, ModelError
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
-from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.transactions import integer_table
 from splitbrain.checkers.transactions.check import check_isolation
 from support.isolation_oracle import compare, recorded

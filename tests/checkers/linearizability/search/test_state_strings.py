@@ -8,7 +8,7 @@ from splitbrain.checkers import Budget, History, Operation, Verdict, check, mode
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, StringTable, encode
 from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.jit.loader import get_python_backend, load_numba_backend
+from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions

@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.checkers import History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.linearizability.counterexample.value_graph import (
+from splitbrain.checkers.linearizability.counterexample.value_precedence_graph import (
     Edge,
     add_writers,
     build_value_graph,

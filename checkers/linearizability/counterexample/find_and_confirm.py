@@ -24,8 +24,8 @@ from splitbrain.checkers.linearizability.counterexample.summarize_counter import
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import get_label
-from splitbrain.checkers.models.error_reporting_wrapper import BuiltInStep
 from splitbrain.checkers.models.queues import merge_unobserved_values
+from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 from splitbrain.checkers.result import Violation
 
 MINIMIZATION_SHARE = 0.6  # of the seconds left; the rest is for the confirmation

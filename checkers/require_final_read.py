@@ -12,7 +12,7 @@ from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, PausableClock, interruptible_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizability.verify_decisions import build_timeout_result
+from splitbrain.checkers.linearizability.check import build_timeout_result
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
 

@@ -1,0 +1,87 @@
+"""Infer the version orders and the ww, wr and rw dependencies of a history of transactions."""
+
+from splitbrain.checkers.budget import Meter, interruptible
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.columnar.events import FAIL, INFO
+from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.models.model import ModelError
+from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
+from splitbrain.checkers.transactions.integer_table import build_table, require_budget, scan_table
+from splitbrain.checkers.transactions.kernels import dependencies
+from splitbrain.checkers.transactions.kernels.dependencies import FLAW_COUNT, NONE, Dependencies, Versions
+
+_WORDS_PER_STEP = 40  # approximate memory for the table, the dependencies and one graph
+_EDGES_PER_STEP = 3
+
+
+class Transactions:
+    """A history with its table, versions and dependencies. Raises ModelError or BudgetExceededError.
+
+    If `dirty`, they are inferred for read-uncommitted, where a read does not prove that its writer committed. Every
+    indeterminate transaction then counts as failed, which leaves the fewest dependencies.
+    """
+
+    def __init__(self, history: History, are_lists: bool, backend: Backend, meter: Meter, dirty: bool = False) -> None:
+        self.history, self.backend, self.is_dirty = history, backend, dirty
+        self._steps: dict[int, list[TransactionStep]] = {}
+        scanned = scan_table(history, backend) if are_lists else None
+        self.table = table = scanned or build_table(history, are_lists, backend, meter)
+        require_budget(meter, backend.word_bytes * (_WORDS_PER_STEP * len(table.key) + len(table.values)))
+        for transaction in interruptible(range(len(history) if dirty else 0)):
+            if table.status[transaction] == INFO:
+                table.status[transaction] = FAIL
+        self._require_unique(*backend.compile(dependencies.resolve_writers)(table, dirty))
+        sizes = *[len(table.key)] * 5, table.keys, len(history), FLAW_COUNT, FLAW_COUNT
+        self.versions = Versions(*(backend.filled(size, NONE) for size in sizes))
+        for infer in (dependencies.link_own_writes, dependencies.flag_internal_reads):
+            require_budget(meter)
+            backend.compile(infer)(table, self.versions)
+        for examine in (dependencies.examine_reads, dependencies.order_versions):
+            require_budget(meter)
+            backend.compile(examine)(table, self.versions, dirty)
+        self.dependencies = self._infer_dependencies()
+
+    def _infer_dependencies(self) -> Dependencies:
+        """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
+        backend, table, versions = self.backend, self.table, self.versions
+        edges = Dependencies(*(backend.filled(_EDGES_PER_STEP * len(table.key), 0) for _ in Dependencies._fields))
+        first_reader = backend.filled(table.keys, NONE)
+        count = backend.compile(dependencies.infer_from_reads)(table, versions, edges, first_reader)
+        count = backend.compile(dependencies.infer_from_unordered_writes)(table, versions, edges, first_reader, count)
+        if not table.are_lists:
+            count = backend.compile(dependencies.infer_from_overwrites)(table, versions, edges, count)
+        return Dependencies(*(column[:count] for column in edges))
+
+    def _require_unique(self, first: int, second: int) -> None:
+        """Raise ModelError about two steps that write the same value to a key, unless they are NONE."""
+        if first != NONE:
+            second_location, first_location = (
+                self.history.where(self.operation(self.owner(step))) for step in (second, first)
+            )
+            _, key, value = self.step(second)
+            alternative = "" if self.table.are_lists else ", or use the model multi-register"
+            raise ModelError(
+                f"{second_location}: {format_value(value)} is written to {format_value(key)} twice, "
+                f"first at {first_location}, so no read can tell the two apart; "
+                f"write each value to a key only once{alternative}"
+            )
+
+    def owner(self, step: int) -> int:
+        """Return the transaction that a step belongs to."""
+        return int(self.table.transaction[step])
+
+    def operation(self, transaction: int) -> Operation:
+        """Return the history's operation for a transaction index."""
+        return self.history.operations[transaction]
+
+    def steps(self, transaction: int) -> list[TransactionStep]:
+        """Return the steps as they were recorded."""
+        if transaction not in self._steps:
+            self._steps[transaction] = parse_transaction(self.operation(transaction), self.table.are_lists)
+        return self._steps[transaction]
+
+    def step(self, step: int) -> TransactionStep:
+        """Return the recorded step for a step number, which counts across all transactions."""
+        transaction = self.owner(step)
+        return self.steps(transaction)[int(step - self.table.first_step[transaction])]
