@@ -22,9 +22,9 @@ from contextlib import contextmanager
 from dataclasses import asdict
 
 from splitbrain.harness.agent.iptables_rules import queue_rules
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.agent.nfqueue import PacketQueue
-from splitbrain.harness.agent.traffic_shaping import Traffic
-from splitbrain.harness.environments import namespace
+from splitbrain.harness.environments import unshare
 
 OURS, PEER = "127.0.1.2", "127.0.1.1"
 CHAIN = "SB-benchmark"
@@ -171,8 +171,8 @@ def main() -> int:
     parser.add_argument("--datagrams", type=int, default=2000)
     parser.add_argument("--seconds", type=float, default=3.0)
     options = parser.parse_args()
-    if not namespace.is_inside():
-        return namespace.reexecute([sys.executable, *sys.argv])
+    if not unshare.is_inside():
+        return unshare.reexecute([sys.executable, *sys.argv])
     result = {
         "machine": {"kernel": platform.release(), "python": platform.python_version()},
         "round_trip_us": round_trips(options.round_trips),

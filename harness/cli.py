@@ -47,7 +47,7 @@ COMMANDS = {
     "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
     "export": ("export:export_command", "Export a run as a pytest regression test."),
     "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
-    "nemesis": ("nemesis:nemesis_command", "List the faults."),
+    "nemesis": ("list_faults:nemesis_command", "List the faults."),
     "systems": ("listings:systems_command", "List the systems that can be tested."),
     "workloads": ("listings:workloads_command", "List the workloads and their checks."),
     "mutants": ("listings:mutants_command", "List the deliberate bugs available in the built-in Raft."),

@@ -43,14 +43,22 @@ PURE = [
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
     *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
-    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cells", "row")),
+    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("campaign_jobs", "row")),
     *(
         ROOT / "harness" / "campaign" / f"{name}.py"
-        for name in ("expand_plan", "gate", "performance_thresholds", "compare")
+        for name in (
+            "expand_plan",
+            "gate",
+            "performance_thresholds",
+            "compare",
+            "flaky",
+            "failure_groups",
+            "first_bad_version",
+        )
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
-    *(AGENT / f"{name}.py" for name in ("traffic_shaping", "iptables_rules")),
+    *(AGENT / f"{name}.py" for name in ("netem_model", "iptables_rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
@@ -239,7 +247,7 @@ def test_one_run_knows_nothing_of_campaigns(module):
 @pytest.mark.parametrize("pure", ["generator", "generator.interpreter", "nemesis.grudges", "nemesis.targets"])
 def test_what_decides_who_acts_when_knows_no_environment(pure):
     needed = nx.descendants(module_graph(), f"splitbrain.harness.{pure}")
-    real = {"docker", "local", "realtime", "namespace", "engine", "containers", "sim"}
+    real = {"docker", "local", "ssh", "unshare", "asyncio_runtime", "sim"}
     assert not [module for module in needed if set(module.split(".")) & real]
 
 

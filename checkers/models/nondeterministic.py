@@ -40,7 +40,7 @@ class SubsetStep:
     """The step from one set of states to the next."""
 
     calls_user_code = True
-    """Marks this callable as running user code; see `error_reporting_wrapper.is_built_in`."""
+    """Marks this callable as running user code; see `validating_wrapper.is_built_in`."""
 
     def __init__(self, steps: Steps, start: Iterable[State]) -> None:
         self.steps = steps

@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from .fault_measurements import ClockShift
+from .measurement_types import ClockShift
 
 FILE = "faketime"
 """The name of the file that holds the clock offset."""

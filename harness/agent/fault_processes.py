@@ -16,10 +16,10 @@ import time
 from dataclasses import asdict
 from pathlib import Path
 
+from .netem_model import Traffic
 from .nfqueue import PacketQueue
 from .pid_file_process import Process
 from .systemd_service import open_node_process
-from .traffic_shaping import Traffic
 
 PERIOD_S = 0.1
 _PAGE_BYTES = 4096

@@ -6,7 +6,7 @@ process without other busy threads it wakes up on time. Otherwise it waits for t
 
 However the process exits, the kernel drops the held packets and lets all later ones pass.
 
-See `traffic_shaping` for the decision on each packet, `netlink` for kernel messages, and `iptables_rules` for the
+See `netem_model` for the decision on each packet, `nfqueue_socket` for kernel messages, and `iptables_rules` for the
 rules.
 """
 
@@ -21,8 +21,8 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from .iptables_rules import queue_marks
-from .netlink import DROP, REPEAT, Packet, PacketVerdict, QueueSocket
-from .traffic_shaping import NOTICEABLE_NS, Scheduler, Traffic
+from .netem_model import NOTICEABLE_NS, Scheduler, Traffic
+from .nfqueue_socket import DROP, REPEAT, Packet, PacketVerdict, QueueSocket
 
 _MAX_LENGTH = 65536
 _BATCH_SIZE = 64

@@ -12,7 +12,8 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+
+from .procfs import ProcessState, descendants, read_process_state
 
 _REAP_TIMEOUT_S = 5.0
 _POLL_S = 0.002
@@ -20,68 +21,6 @@ _POLL_S = 0.002
 
 class ProcessError(Exception):
     """A process did not react to a signal in time; the message is one line."""
-
-
-class ProcessState(NamedTuple):
-    """From `/proc/PID/stat`. `code`: R, S and D are running or waiting, T is stopped, Z is a zombie."""
-
-    pid: int
-    code: str
-    parent: int
-    group: int
-    started: int
-    """In clock ticks since the machine was booted."""
-
-    @property
-    def is_alive(self) -> bool:
-        """Whether the process is neither a zombie nor dead. A stopped process is alive."""
-        return self.code not in "ZX"
-
-
-def read_process_state(pid: int) -> ProcessState | None:
-    """Return the state of the process with that pid (proc(5), fields 3 to 5 and 22 of stat); None if there is none."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return None
-    # The command's name is in parentheses and may contain anything, so fields are counted after it.
-    fields = stat.rpartition(")")[2].split()
-    return ProcessState(pid, fields[0], int(fields[1]), int(fields[2]), int(fields[19]))
-
-
-def all_pids() -> list[int]:
-    """Return the pids of all processes that can be seen from here."""
-    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
-
-
-def descendants(root: int) -> list[ProcessState]:
-    """Return the living descendants of a process, parents before their children."""
-    children_of = (
-        _read_children if Path("/proc/self/task", str(os.getpid()), "children").exists() else _build_children_lookup()
-    )
-    states = children_of(root)
-    for state in states:  # breadth-first: the list grows during the loop
-        states += children_of(state.pid)
-    return [state for state in states if state.is_alive]
-
-
-def _read_children(parent: int) -> list[ProcessState]:
-    """Return the children of a process, as the kernel lists them for each of its threads."""
-    pids: list[str] = []
-    with suppress(OSError):  # the process has just ended
-        for thread in os.listdir(f"/proc/{parent}/task"):
-            with suppress(OSError):  # only this thread has ended
-                pids += Path(f"/proc/{parent}/task/{thread}/children").read_text(encoding="ascii").split()
-    return [state for pid in pids if (state := read_process_state(int(pid))) is not None]
-
-
-def _build_children_lookup() -> Callable[[int], list[ProcessState]]:
-    """Scan all processes and return a function from a pid to its children, for kernels that do not list children."""
-    children: dict[int, list[ProcessState]] = {}
-    for pid in all_pids():
-        if (state := read_process_state(pid)) is not None:
-            children.setdefault(state.parent, []).append(state)
-    return lambda parent: children.get(parent, [])[:]
 
 
 class Process:

@@ -12,9 +12,9 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import takewhile
 from pathlib import Path
 
-from .fault_measurements import Listener
+from .measurement_types import Listener
 from .netlink import DUMP, encode_message, receive_dump
-from .pid_file_process import ProcessState, all_pids, read_process_state
+from .procfs import ProcessState, all_pids, read_process_state
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from .fault_measurements import CpuQuota
+from .measurement_types import CpuQuota
 
 ROOT = Path("/sys/fs/cgroup")
 _PERIOD_MS = 100

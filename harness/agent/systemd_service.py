@@ -8,8 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from .pid_file_process import ProcessError, ProcessState, read_process_state, wait_until
-from .process_tree import NodeProcess, NodeTree
+from .node_process import NodeProcess, NodeTree
+from .pid_file_process import ProcessError, wait_until
+from .procfs import ProcessState, read_process_state
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))

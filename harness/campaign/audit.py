@@ -17,48 +17,13 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.expand_plan import select_shard
 from splitbrain.harness.campaign.gate import PlannedRuns
+from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.escape import short
-from splitbrain.harness.store import save, sync
-from splitbrain.harness.stored_runs.cells import Job
-from splitbrain.harness.stored_runs.row import Row, count_outcomes
+from splitbrain.harness.stored_runs.campaign_jobs import Job
+from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.row_from_run_files import RunRecord, find_missing_file, parse_run_name, read_record
 from splitbrain.harness.stored_runs.upgrade_legacy_records import upgrade_text
-from splitbrain.harness.untrusted_files import BadRecord, Count, Integer
-
-
-class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One run in a campaign's summary.
-
-    `other_signatures` are the signatures of the violations after the first. `same_check_signatures` are those among
-    them that come from the same check as `signature`.
-    """
-
-    run: str
-    env: str
-    seed: Integer | None
-    verdict: str
-    signature: str | None
-    seconds: float
-    cell: str
-    ended: str
-    other_signatures: tuple[str, ...] = ()
-    same_check_signatures: tuple[str, ...] = ()
-
-
-class Summary(msgspec.Struct, frozen=True):
-    """The result of a campaign, as in `summary.json`. `runs` has fewer than `planned` if a budget ended the campaign.
-
-    `missing` lists the runs that are absent, unreadable or contradictory; with any of them the verdict is not valid.
-    `tested` names the systems.
-    """
-
-    campaign: str
-    verdict: Verdict
-    counts: Mapping[str, Count]
-    planned: Count
-    runs: Sequence[RunSummary]
-    missing: Sequence[str] = ()
-    tested: Sequence[str] = ()
+from splitbrain.harness.untrusted_files import BadRecord
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,45 +72,6 @@ def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) ->
         rows=sorted(rows.values(), key=lambda row: (row.began, row.run)),
         records=[record for record in counted if record.run.name not in problems],
         problems=messages,
-    )
-
-
-def write_summary(campaign: CampaignDirectory) -> Summary:
-    """Save and return the summary of a campaign that has finished."""
-    audit = audit_campaign(campaign, before_summary=True)
-    summary = summarise(campaign, audit.planned.runs, audit.rows, audit.planned.missing)
-    save(campaign.summary, summary)
-    sync(campaign.summary, campaign.path)
-    return summary
-
-
-def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], missing: Sequence[str]) -> Summary:
-    """Return the summary of a campaign's runs so far."""
-    unknown = [Verdict.UNKNOWN] if missing else []
-    return Summary(
-        campaign=str(campaign.path),
-        verdict=merge([*unknown, *(row.verdict.verdict for row in rows)]),
-        counts=count_outcomes(rows),
-        planned=planned,
-        runs=[
-            RunSummary(
-                run=str(campaign.store / row.run),
-                env=row.cell.env,
-                seed=row.seed,
-                verdict=row.verdict.value,
-                signature=None if row.signature is None else str(row.signature),
-                seconds=row.seconds,
-                cell=str(row.cell),
-                ended=row.ended,
-                other_signatures=tuple(map(str, row.signatures[1:])),
-                same_check_signatures=tuple(
-                    str(other) for other in row.signatures[1:] if other.checker == row.signatures[0].checker
-                ),
-            )
-            for row in rows
-        ],
-        missing=list(missing),
-        tested=list(dict.fromkeys(row.cell.tested for row in rows)),
     )
 
 

@@ -8,9 +8,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.campaign.plan import NONE, Plan
-from splitbrain.harness.environments.existing_hosts import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.stored_runs.cells import Cell, Job
+from splitbrain.harness.stored_runs.campaign_jobs import Cell, Job
 
 _SEED_BITS = 31
 

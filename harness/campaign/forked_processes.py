@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from splitbrain.harness.agent.pid_file_process import read_process_state
+from splitbrain.harness.agent.procfs import read_process_state
 
 FORK_SERVER_COMMAND = (sys.executable, "-P", "-m", "splitbrain.harness.campaign.forkserver")
 _POLL_S = 0.01

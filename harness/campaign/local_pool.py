@@ -17,12 +17,12 @@ import msgspec
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.forked_processes import ChildProcesses, RunProcess
+from splitbrain.harness.campaign.save_row import RESULTS_LOST, ProcessExit, record_exit
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.campaign_run_records import Assignment
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.stored_runs.row_from_run_files import RESULTS_LOST, ProcessExit, record_exit
 
 OUTPUT = "output.txt"
 _GRACE_S = 30.0

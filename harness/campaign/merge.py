@@ -15,8 +15,9 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.audit import Audit, Summary, audit_campaign, summarise
+from splitbrain.harness.campaign.audit import Audit, audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
+from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import save, stamp, sync
 from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row

@@ -11,8 +11,8 @@ in order, oldest first:
 
 The last two steps are taken only if they can bring the store within its budget.
 
-Running campaigns and the user's files (see `safe_deletion`) are never touched. Pruning never makes a gate pass: a
-failed run is deleted only with its whole campaign, and the last campaign of a plan only after all earlier ones.
+Running campaigns and the user's files (see `delete_generated_files`) are never touched. Pruning never makes a gate
+pass: a failed run is deleted only with its whole campaign, and the last campaign of a plan only after all earlier ones.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign import safe_deletion
+from splitbrain.harness.campaign import delete_generated_files
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE
 from splitbrain.harness.campaign.find import CampaignEntry, is_pruned, scan_store
@@ -89,8 +89,12 @@ class _Candidate:
     def list_generated_paths(self) -> list[Path]:
         """Return the paths that removing the candidate would delete."""
         if self.entry is None:
-            return safe_deletion.append_directory_if_emptied(self.path, safe_deletion.list_run_files(self.path))
-        paths = safe_deletion.append_directory_if_emptied(self.path, safe_deletion.list_campaign_files(self.path))
+            return delete_generated_files.append_directory_if_emptied(
+                self.path, delete_generated_files.list_run_files(self.path)
+            )
+        paths = delete_generated_files.append_directory_if_emptied(
+            self.path, delete_generated_files.list_campaign_files(self.path)
+        )
         return paths if self.path in paths[-1:] else [path for path in paths if path != self.path / CAMPAIGN_FILE]
 
     @cached_property
@@ -262,9 +266,9 @@ class _Pruner:
         if self._dry_run:
             self._deleted_paths.update(map(str, paths))
         elif candidate.entry is None:
-            safe_deletion.delete(paths)
+            delete_generated_files.delete(paths)
         else:
-            safe_deletion.delete_campaign(candidate.path)
+            delete_generated_files.delete_campaign(candidate.path)
         self.removed[candidate.path] = None
         self._reduced_rows.pop(candidate.path, None)
         self._subtract_freed(freed)
@@ -319,7 +323,7 @@ class _Pruner:
         if self._dry_run:
             self._deleted_paths.update(map(str, paths))
         else:
-            safe_deletion.delete(paths)
+            delete_generated_files.delete(paths)
 
     def _predict_catalogue_size(self, rows: Sequence[Row]) -> None:
         """Apply a dry run's changes to a copy of the catalogue, whose size does not follow from its row count."""
@@ -375,11 +379,13 @@ def _finish_deletions(store: Path) -> None:
             if path.is_symlink():
                 continue
             if is_pruned(path):
-                safe_deletion.delete_campaign(path)
+                delete_generated_files.delete_campaign(path)
             elif re.fullmatch(_LEGACY_DELETION_PATTERN, path.name):
-                safe_deletion.delete(safe_deletion.list_campaign_files(path))
-                safe_deletion.delete(
-                    safe_deletion.append_directory_if_emptied(path, safe_deletion.list_run_files(path))
+                delete_generated_files.delete(delete_generated_files.list_campaign_files(path))
+                delete_generated_files.delete(
+                    delete_generated_files.append_directory_if_emptied(
+                        path, delete_generated_files.list_run_files(path)
+                    )
                 )
 
 

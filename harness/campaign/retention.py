@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.campaign import safe_deletion
+from splitbrain.harness.campaign import delete_generated_files
 from splitbrain.harness.campaign.plan import Keep
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
@@ -28,7 +28,7 @@ _FILES_BY_LEVEL = {"row": _ROW_FILES, "results": RESULT_FILES}
 
 def list_surplus_files(run: Path, keeps: str) -> list[Path]:
     """Return the generated files of a run that are not kept at the level `keeps` (`results` or `row`)."""
-    return safe_deletion.list_run_files(run, _FILES_BY_LEVEL[keeps])
+    return delete_generated_files.list_run_files(run, _FILES_BY_LEVEL[keeps])
 
 
 def reduce_run(store: Path, row: Row, keeps: str) -> Row:
@@ -40,7 +40,7 @@ def reduce_run(store: Path, row: Row, keeps: str) -> Row:
         with suppress(EnvironmentFailure):
             save(run / "row.json", reduced)
             is_saved = True
-    safe_deletion.delete(list_surplus_files(run, keeps))
+    delete_generated_files.delete(list_surplus_files(run, keeps))
     if not is_saved:
         save(run / "row.json", reduced)
     return reduced

@@ -10,19 +10,19 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.campaign import safe_deletion
+from splitbrain.harness.campaign import delete_generated_files
 from splitbrain.harness.campaign.audit import audit_campaign
-from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
+from splitbrain.harness.campaign.failure_groups import FailureGroup, group_failures
 from splitbrain.harness.campaign.forked_processes import ChildProcesses
-from splitbrain.harness.campaign.gate import FailureGroup, group_failures
+from splitbrain.harness.campaign.known_failures import Baseline
 from splitbrain.harness.campaign.local_pool import terminate_process
 from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.replay_command_line import user_code_flags
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.stored_runs.saved_run import read_json
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import user_code_flags
 from splitbrain.harness.untrusted_files import require_inside
 
 _MIN_BUDGET_S = 1.0
@@ -79,8 +79,10 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
 def _delete_shrunk(directory: Path) -> None:
     """Delete the generated files of an earlier attempt at shrinking, and keep the user's files."""
     if directory.is_dir() and not directory.is_symlink():
-        safe_deletion.delete(
-            safe_deletion.append_directory_if_emptied(directory, safe_deletion.list_run_files(directory))
+        delete_generated_files.delete(
+            delete_generated_files.append_directory_if_emptied(
+                directory, delete_generated_files.list_run_files(directory)
+            )
         )
     else:
         remove_draft(directory)

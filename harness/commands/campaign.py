@@ -33,10 +33,10 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
-    from splitbrain.harness.campaign.audit import Summary
     from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
     from splitbrain.harness.campaign.plan import Gate, Plan
     from splitbrain.harness.campaign.runner import Executor
+    from splitbrain.harness.campaign.summary import Summary
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -185,9 +185,9 @@ def _load_campaign_to_resume(
     shard_spec: tuple[int, int],
 ) -> tuple[CampaignDirectory, Definition, Plan]:
     """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all."""
-    from splitbrain.harness.campaign.create import require_unchanged
     from splitbrain.harness.campaign.find import find_campaign, find_campaign_to_resume, require_resumable
     from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
+    from splitbrain.harness.campaign.plan_diff import require_unchanged
 
     if path is not None and not path.is_file():
         campaign = find_campaign(store, str(path))
@@ -209,7 +209,7 @@ def _load_campaign_to_resume(
 
 def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
     """Raise `UsageError` if the recorded campaign would run custom code that the user has not named explicitly."""
-    from splitbrain.harness.test import user_code_flags
+    from splitbrain.harness.replay_command_line import user_code_flags
 
     trusted = {name for axis in (user_plan.axes.system, user_plan.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
@@ -261,7 +261,7 @@ def _run_campaign(
     terminal: Terminal,
 ) -> Summary:
     """Run the campaign and return its summary."""
-    from splitbrain.harness.campaign.baseline import EMPTY_BASELINE
+    from splitbrain.harness.campaign.known_failures import EMPTY_BASELINE
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
     from splitbrain.harness.campaign.shrink_new_failures import shrink_failures
@@ -316,7 +316,7 @@ def _print_schema() -> None:
 
 def _print_dry_run(plan: Plan, store: Path, shard_spec: tuple[int, int], terminal: Terminal) -> None:
     """Print the estimated duration of the plan, without running it."""
-    from splitbrain.harness.campaign.create import estimate_campaign
+    from splitbrain.harness.campaign.estimate_duration import estimate_campaign
 
     estimate = estimate_campaign(plan, store, shard_spec)
     if terminal.json:

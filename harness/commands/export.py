@@ -22,9 +22,10 @@ from splitbrain.harness.report.regression_test_source import (
     render_simulated_test,
     render_transactions_test,
 )
-from splitbrain.harness.run.artefact import Artefact, read_artefact
+from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
+from splitbrain.harness.run.replay import with_code
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.test import validate_test, with_code
+from splitbrain.harness.test import validate_test
 from splitbrain.harness.untrusted_files import require_file
 
 

@@ -21,9 +21,9 @@ from splitbrain.harness.escape import shell
 from splitbrain.harness.store import replace_file
 
 if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
-    from splitbrain.harness.campaign.baseline import Baseline
     from splitbrain.harness.campaign.directory import CampaignDirectory
     from splitbrain.harness.campaign.gate import GateDecision
+    from splitbrain.harness.campaign.known_failures import Baseline
     from splitbrain.harness.campaign.plan import Gate
     from splitbrain.harness.stored_runs.row import Row
 
@@ -98,14 +98,16 @@ class GateRunner:
     """
 
     def __init__(self, options: GateOptions, terminal: Terminal) -> None:
-        from splitbrain.harness.campaign import baseline
+        from splitbrain.harness.campaign import known_failures
 
         self._options = options
         self._terminal = terminal
         self._reports = _parse_reports(options.report)
         _require_writable(options.write_baseline, options.to)
         self.accepted = (
-            baseline.read_baseline(options.baseline) if options.baseline is not None else baseline.EMPTY_BASELINE
+            known_failures.read_baseline(options.baseline)
+            if options.baseline is not None
+            else known_failures.EMPTY_BASELINE
         )
 
     def remove_reports(self) -> None:
@@ -157,17 +159,17 @@ class GateRunner:
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
         """With `--write-baseline`, write a baseline that accepts the failures in `rows`, and print its new entries."""
-        from splitbrain.harness.campaign import baseline
+        from splitbrain.harness.campaign import known_failures
 
         if (path := self._options.write_baseline) is not None:
-            accepted = baseline.write_baseline(path, rows, self.accepted)
+            accepted = known_failures.write_baseline(path, rows, self.accepted)
             for entry in accepted.failures:
                 if entry not in self.accepted.failures:
                     self._terminal.say(f"now accepted: {entry}")
             self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure")
 
     def _write_reports(self, result: GateResult) -> None:
-        from splitbrain.harness.report.failure_examples import save_images
+        from splitbrain.harness.report.failure_explanations import save_images
 
         to = self._options.to or result.campaign.path
         for kind in self._reports:
@@ -185,14 +187,14 @@ class GateRunner:
 
     def _annotate_on_github(self, result: GateResult) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
-        from splitbrain.harness.report import failure_examples, gate_markdown, github
+        from splitbrain.harness.report import failure_explanations, github, markdown
 
         path = github.find_summary_file(os.environ)
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
-        counterexamples = failure_examples.explain_failures(result.campaign.store, result.decision.failures)
-        report = gate_markdown.render_gate_report(
+        counterexamples = failure_explanations.explain_failures(result.campaign.store, result.decision.failures)
+        report = markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
         try:
@@ -235,7 +237,7 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
-    from splitbrain.harness.report import failure_examples, gate_markdown, junit, shrink_text
+    from splitbrain.harness.report import failure_explanations, junit, markdown, shrink_text
 
     name, decision = result.campaign.name, result.decision
     if kind == "junit":
@@ -243,8 +245,8 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
             name, result.rows, decision, shrink_text.render_shrunk_runs(result.campaign.store, result.rows), accepted
         )
     if kind == "markdown":
-        return gate_markdown.render_gate_report(
-            name, decision, failure_examples.explain_failures(result.campaign.store, decision.failures)
+        return markdown.render_gate_report(
+            name, decision, failure_explanations.explain_failures(result.campaign.store, decision.failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"

@@ -19,31 +19,26 @@ from splitbrain.harness.commands.console.option_flags import option_parameters, 
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
+from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.artefact import Artefact, OtherVersion, first_signature, read_artefact
+from splitbrain.harness.run.diff import Difference, first_difference, have_same_history
+from splitbrain.harness.run.failure_artefact import Artefact, OtherVersion, first_signature, read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay import (
     BAD,
     CANNOT_TELL,
     GOOD,
-    Difference,
     bisect_code,
     build_replay_test,
     find_recurrence,
-    first_difference,
-    have_same_history,
     is_exact_replay,
     tally_replays,
-)
-from splitbrain.harness.store import RunDirectory, create_run_directory
-from splitbrain.harness.test import (
-    SENSITIVE_SETTINGS,
-    Test,
-    validate_test,
     with_code,
     with_hosts,
     with_sensitive_settings,
 )
+from splitbrain.harness.store import RunDirectory, create_run_directory
+from splitbrain.harness.test import Test, validate_test
 from splitbrain.harness.version import VERSION
 
 

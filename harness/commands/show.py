@@ -33,8 +33,9 @@ def show_command(
 
 def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
     from splitbrain.harness import untrusted_files
-    from splitbrain.harness.campaign.audit import Summary, audit_campaign
+    from splitbrain.harness.campaign.audit import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
+    from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.escape import lines, short
 
     is_path = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()

@@ -22,7 +22,7 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.launcher import ignore_proxies
+from splitbrain.harness.run.build_and_run import ignore_proxies
 from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS

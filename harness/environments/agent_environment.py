@@ -20,9 +20,9 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
-from splitbrain.harness.agent.fault_measurements import KINDS, Listener, ProcessExit
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
-from splitbrain.harness.agent.traffic_shaping import Traffic
+from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments import clock_option
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all
@@ -41,7 +41,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.cluster_members import Members, next_member_name
 from splitbrain.harness.environments.framed_tcp import connect
-from splitbrain.harness.environments.node_addresses import AddressBook
+from splitbrain.harness.environments.node_by_address import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System

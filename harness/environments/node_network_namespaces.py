@@ -1,4 +1,4 @@
-"""A network namespace for each node, inside the private one of `namespace.reexecute`, all joined by a bridge.
+"""A network namespace for each node, inside the private one of `unshare.reexecute`, all joined by a bridge.
 
     harness 10.0.0.1 ── bridge ─┬─ veth ── eth0 10.0.1.1  n1
                                 └─ veth ── eth0 10.0.1.2  n2

@@ -1,6 +1,6 @@
 """Random schedules: generators that decide when faults start and stop.
 
-Each type of fault has its own pace, and the nemesis performs one operation at a time. `nemesis.operations` executes the
+Each type of fault has its own pace, and the nemesis performs one operation at a time. `nemesis.worker` executes the
 operations.
 """
 
@@ -18,7 +18,6 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator import After, Generator, Step, Synchronize, nemesis, operations, phases
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import RecurringFault
 from splitbrain.harness.nemesis.record import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -30,6 +29,7 @@ from splitbrain.harness.nemesis.record import (
     start_operation,
     stop_operation,
 )
+from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 
 MAX_EXTENSION_S: Final = 10.0

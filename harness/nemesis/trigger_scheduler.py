@@ -14,11 +14,11 @@ from splitbrain.harness.environments.base import FaultActions, Future
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.faults.trace_triggered import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
-from splitbrain.harness.nemesis.nemesis_option import RecurringFault
-from splitbrain.harness.nemesis.operations import Nemesis
 from splitbrain.harness.nemesis.random_schedule import Deadlines, random_request
 from splitbrain.harness.nemesis.record import Continued, Skipped
+from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.trace_watcher import TraceWatcher
+from splitbrain.harness.nemesis.worker import Nemesis
 
 _TRIGGER_TIMEOUT_S = 2.0
 """How long a scheduled triggered fault waits for its trace event."""

@@ -9,9 +9,11 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from urllib.parse import quote
 
-from splitbrain.harness.campaign.audit import summarise
-from splitbrain.harness.campaign.compare import compare_campaigns, find_repeated_tests
-from splitbrain.harness.campaign.gate import FailureGroup, GateDecision, evaluate_gate
+from splitbrain.harness.campaign.compare import compare_campaigns
+from splitbrain.harness.campaign.failure_groups import FailureGroup
+from splitbrain.harness.campaign.flaky import find_repeated_tests
+from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
+from splitbrain.harness.campaign.summary import summarise
 from splitbrain.harness.escape import shell
 from splitbrain.harness.report.campaign_charts import (
     find_varied_axes,

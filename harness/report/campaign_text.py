@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.audit import RunSummary, Summary
 from splitbrain.harness.campaign.gate import GateDecision, join_truncated
+from splitbrain.harness.campaign.summary import RunSummary, Summary
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.stored_runs.parse_time import format_time
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from xml.etree import ElementTree
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.baseline import EMPTY_BASELINE, Baseline
 from splitbrain.harness.campaign.gate import Finding, GateDecision
+from splitbrain.harness.campaign.known_failures import EMPTY_BASELINE, Baseline
 from splitbrain.harness.escape import xml as _text
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.stored_runs.row import Outcome, Row

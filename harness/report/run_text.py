@@ -10,11 +10,12 @@ from typing import Protocol
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.replay_command_line import replay_command, user_code_flags
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
-from splitbrain.harness.test import Test, replay_command, user_code_flags
+from splitbrain.harness.test import Test
 
 
 class CheckLine(Protocol):

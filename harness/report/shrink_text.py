@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.saved_run import read_json, read_test
-from splitbrain.harness.test import replay_command
 
 _MAX_LINES = 100
 

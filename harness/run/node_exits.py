@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.harness.agent.fault_measurements import ProcessExit
+from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.record import RecordedFault

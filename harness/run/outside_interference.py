@@ -5,20 +5,12 @@ They must not be blamed on the system under test, nor let a run pass.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Sequence
-from itertools import takewhile
-
-from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.client import is_answer
-from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND
+from splitbrain.harness.systems.cluster_health import MUST_STAY_IN_FOREGROUND
 
 _POLL_S = 1.0
-_DOWN_AFTER_NS = 1_500_000_000
-_MIN_FAILURES = 10
 
 
 async def watch_ports(environment: Environment) -> None:
@@ -60,33 +52,3 @@ async def describe_external_kills(environment: Environment) -> str | None:
         return None
     description = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
     return f"{description}, which the harness did not send: perhaps the machine ran out of memory"
-
-
-def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ()) -> bool:
-    """Return whether the cluster has answered before, but recent operations have only failed.
-
-    Operations whose names are in `ignored` do not count.
-    """
-    has_failed = False
-    for event in reversed(events):
-        if event.f in ignored:
-            continue
-        if is_answer(event):
-            return has_failed and now_ns - event.time > _DOWN_AFTER_NS
-        has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
-    return False
-
-
-def has_served_before_faults(events: Sequence[Event]) -> bool:
-    """Return whether any client got an answer before the first fault."""
-    first_fault_ns = next((event.time for event in events if event.process == NEMESIS), None)
-    return any(is_answer(event) and (first_fault_ns is None or event.time < first_fault_ns) for event in events)
-
-
-def find_never_answered(events: Sequence[Event]) -> Event | None:
-    """Return a failed completion of an operation type that never succeeded and often failed before the first fault."""
-    answered = {event.f for event in events if is_answer(event)}
-    before_faults = takewhile(lambda event: event.process != NEMESIS, events)
-    failed = [event for event in before_faults if event.type != "invoke" and event.f not in answered]
-    counts = Counter(event.f for event in failed)
-    return next((event for event in reversed(failed) if counts[event.f] >= _MIN_FAILURES), None)

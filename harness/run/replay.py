@@ -1,4 +1,4 @@
-"""Build the test for a replay, find where two runs first differ, and count how often a failure reproduces.
+"""Build the test for a replay, and count how often a failure reproduces.
 
 The simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes is never the
 same twice, so there the recorded fault schedule is injected again, as many times as requested.
@@ -8,31 +8,31 @@ same twice, so there the recorded fault schedule is injected again, as many time
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import zip_longest
-from pathlib import Path
-from typing import BinaryIO
+import shlex
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness import options
+from splitbrain.harness.environments import AUTO
+from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.escape import short
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_rate_bound import upper_bound
 from splitbrain.harness.failure_signature import Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.run.artefact import Artefact, first_signature
+from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags
+from splitbrain.harness.run.failure_artefact import Artefact, first_signature
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test, with_schedule
-from splitbrain.harness.untrusted_files import BadRecord, require_file
 from splitbrain.harness.version import VERSION
 
 GOOD, BAD, CANNOT_TELL = 0, 1, 125
 """The exit codes that `git bisect run` understands."""
 
 _CONFIDENCE = 0.95
-_MAX_LINE_BYTES = 1 << 20
 
 
 def is_exact_replay(artefact: Artefact, environment: str) -> bool:
@@ -57,84 +57,6 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
         defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
         test = msgspec.structs.replace(test, environment=environment, **defaults)
     return with_schedule(test, schedule)
-
-
-# -- the same run ------------------------------------------------------------------------------------------------------
-
-
-class Difference(msgspec.Struct, frozen=True):
-    """The first line at which two files differ. `index` counts from 0, so in a history it is the event's index.
-
-    `recorded` or `replayed` is None if that file ended earlier.
-    """
-
-    file: str
-    index: int
-    recorded: str | None
-    replayed: str | None
-
-    def __str__(self) -> str:
-        where = f"event {self.index}" if self.file == HISTORY else f"{self.file}, line {self.index + 1}"
-        recorded, replayed = (line or "(end of file)" for line in (self.recorded, self.replayed))
-        return f"first difference at {where}:\n  recorded {recorded}\n  replayed {replayed}"
-
-
-def first_difference(recorded: Path, replayed: Path) -> Difference | None:
-    """Return the first difference between two run directories, in their histories or else in their nodes' traces.
-
-    None if there is none, or if there is no recorded history.
-    """
-    names = [HISTORY, *sorted(str(file.relative_to(recorded)) for file in recorded.glob("*/trace.jsonl"))]
-    for name in names:
-        if _is_regular_file(recorded / name) and (difference := _compare_files(recorded / name, replayed / name, name)):
-            return difference
-    return None
-
-
-def have_same_history(recorded: Path, replayed: Path) -> bool:
-    """Return whether clients did and saw the same in both runs; False without a recorded history.
-
-    The nemesis is left out, since the evidence of its faults is measured differently from version to version.
-    """
-    histories = recorded / HISTORY, replayed / HISTORY
-    if not all(map(_is_regular_file, histories)):
-        return False
-    with histories[0].open("rb") as old, histories[1].open("rb") as new:
-        return all(old_line == new_line for old_line, new_line in zip_longest(_client_lines(old), _client_lines(new)))
-
-
-def _client_lines(file: BinaryIO) -> Iterator[bytes]:
-    """Iterate over the events of clients, without their indexes, which count those of the nemesis as well."""
-    return (line.partition(b",")[2] for line in _read_lines(file) if b'"process":"nemesis"' not in line)
-
-
-def _compare_files(recorded: Path, replayed: Path, name: str) -> Difference | None:
-    """Return the first line in which the files differ, or None. A missing replayed file differs at line 0."""
-    if not _is_regular_file(replayed):
-        return Difference(name, 0, None, None)
-    with recorded.open("rb") as old, replayed.open("rb") as new:
-        for index, (old_line, new_line) in enumerate(zip_longest(_read_lines(old), _read_lines(new))):
-            if old_line != new_line:
-                return Difference(name, index, _format_line(old_line), _format_line(new_line))
-    return None
-
-
-def _is_regular_file(path: Path) -> bool:
-    try:
-        require_file(path)
-    except BadRecord:
-        return False
-    return True
-
-
-def _read_lines(file: BinaryIO) -> Iterator[bytes]:
-    """Iterate over the lines of a file, splitting any line that is longer than `_MAX_LINE_BYTES`."""
-    return iter(lambda: file.readline(_MAX_LINE_BYTES), b"")
-
-
-def _format_line(line: bytes | None) -> str | None:
-    """Decode and shorten a line for display. None, the end of a file, stays None."""
-    return None if line is None else short(line.decode(errors="replace").rstrip("\n"), 2000)
 
 
 # -- how often ---------------------------------------------------------------------------------------------------------
@@ -211,3 +133,39 @@ def bisect_code(failure: Signature | None, outcomes: Sequence[Results]) -> int:
         return BAD
     valid = bool(outcomes) and all(results.verdict == Verdict.VALID for results in outcomes)
     return GOOD if valid else CANNOT_TELL
+
+
+def with_code(test: Test, system: str | None = None, workload: str | None = None) -> Test:
+    """Return the test with its system and workload replaced by those given.
+
+    Raises `UsageError` if the recorded test names code outside the installed packages that is not replaced. Records are
+    untrusted, so such code runs only if the user names it.
+    """
+    if missing := user_code_flags("" if system else test.system, "" if workload else test.workload):
+        raise UsageError(f"the recorded test runs custom code; if you trust that, add {' '.join(missing)}")
+    return msgspec.structs.replace(test, system=system or test.system, workload=workload or test.workload)
+
+
+def with_hosts(test: Test, env: str | None, hosts: str | None) -> Test:
+    """Return the test with these hosts, if its environment uses existing machines.
+
+    Raises `UsageError` if `hosts` is None. Records are untrusted, and faults would hit the machines that they name.
+    """
+    if (env or test.environment) not in EXISTING_HOST_ENVIRONMENTS:
+        return test
+    if hosts is None:
+        recorded_hosts = shell(test.hosts or "FILE")
+        raise UsageError(
+            f"the recorded test injects faults into existing machines; if they are yours, add --hosts {recorded_hosts}"
+        )
+    return msgspec.structs.replace(test, hosts=hosts)
+
+
+def with_sensitive_settings(test: Test, env: str | None, values: Mapping[str, object]) -> Test:
+    """Return the test with the user's `SENSITIVE_SETTINGS`. Raises `UsageError` if a recorded one is missing."""
+    settings = {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
+    recorded = sensitive_settings(test) if env in (None, AUTO, test.environment) else {}
+    if missing := {name: value for name, value in recorded.items() if name not in settings}:
+        flags = shlex.join(options.to_arguments(missing))
+        raise UsageError(f"the recorded test has security-sensitive settings; if you trust them, add {flags}")
+    return msgspec.structs.replace(test, **settings)

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.raft.check_traces import InvariantViolation
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly
-from splitbrain.harness.agent.fault_measurements import ProcessExit
+from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity
 from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.run.node_exits import Exit

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.agent.fault_measurements import PortUse
+from splitbrain.harness.agent.measurement_types import PortUse
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.smoke_test.shared_cluster import Fixture, NotApplicable, StepFailed

@@ -10,7 +10,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
-from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.cluster_health import Cluster
 from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult, is_timeout
 from splitbrain.harness.test import Test
 

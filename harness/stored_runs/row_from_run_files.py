@@ -6,55 +6,19 @@ are taken from the results. Any other difference is reported as a problem, and t
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state_file
-from splitbrain.harness.run.check_state_file import CheckState
-from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS, save, sync
+from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS
+from splitbrain.harness.stored_runs.campaign_jobs import Cell, parse_run_command
 from splitbrain.harness.stored_runs.campaign_run_records import Assignment, load_assignment, load_row
-from splitbrain.harness.stored_runs.cells import Cell, parse_run_command
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, FINISHED_OUTCOMES, Outcome, Row
-from splitbrain.harness.stored_runs.saved_run import (
-    Facts,
-    SavedResults,
-    load_results,
-    read_facts,
-    read_results,
-    read_test,
-)
+from splitbrain.harness.stored_runs.run_statistics import Facts, read_facts
+from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results, read_results, read_test
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
-
-RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
-_RESULTS_UNREADABLE = "its results cannot be read"
-_ROW_LOST = "it is invalid, but its row was not saved"
-_KILLED_IN_CHECK = (
-    "it was killed while its history was being checked; "
-    "if the history has no violation, delete the run and resume the campaign"
-)
-
-
-class LostViolationError(EnvironmentFailure):
-    """The row of a run that found a violation, or may have found one, could not be saved."""
-
-
-class ProcessExit(msgspec.Struct, frozen=True):
-    """How the process of a run ended, and the last line that it printed.
-
-    `ended` is `ended` if there are results, and otherwise `crash`, `refused` (bad arguments), `out of time`, `out of
-    memory` or `interrupted`. `may_have_lost_violation` is set if the executor has evidence of a violation that the
-    run's directory may not show.
-    """
-
-    ended: str
-    seconds: float
-    last_line: str = ""
-    may_have_lost_violation: bool = False
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,74 +41,6 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     def job(self) -> str:
         """The key of the run's job: its directory name without the attempt number."""
         return parse_run_name(self.run.name)[0]
-
-
-# -- rows of runs whose process has ended
-
-
-def record_exit(store: Path, run: Path, assignment: Assignment, process_exit: ProcessExit) -> Row:
-    """Build, save and return the row of a run whose process has just ended. Saving the row makes the outcome final.
-
-    A run that has no results but may have found a violation is recorded as a crash however it ended, so that a resumed
-    campaign never repeats it.
-    """
-    facts = read_facts(run) if process_exit.ended == "ended" else None
-    if facts is not None:
-        row = _build_row_from_results(store, run, assignment, facts, process_exit.seconds)
-    elif reason := _RESULTS_UNREADABLE if process_exit.ended == "ended" else _explain_possible_violation(run):
-        ended = process_exit.ended if process_exit.ended in CRASH_ENDINGS else "crash"
-        row = _build_row(store, run, assignment, Outcome.CRASH, ended, reason, process_exit.seconds)
-        row = msgspec.structs.replace(row, may_have_lost_violation=True)
-    else:
-        outcome = Outcome.INTERRUPTED if process_exit.ended == "interrupted" else Outcome.CRASH
-        reason = f"{process_exit.ended}: {process_exit.last_line}"
-        row = _build_row(store, run, assignment, outcome, process_exit.ended, reason, process_exit.seconds)
-        row = msgspec.structs.replace(row, may_have_lost_violation=process_exit.may_have_lost_violation)
-    _save_row(run, row)
-    return row
-
-
-def recover_killed_run(store: Path, run: Path, assignment: Assignment) -> Row:
-    """Build, save and return the row of a run that was in progress when its campaign was killed.
-
-    The run counts as finished if it has results or may have found a violation. Otherwise it is marked as interrupted.
-    """
-    facts = read_facts(run)
-    if facts is None:
-        return record_exit(store, run, assignment, ProcessExit("interrupted", 0.0, "its campaign was killed"))
-    row = _build_row_from_results(store, run, assignment, facts, _read_mtime(run / RESULTS) - assignment.began)
-    _save_row(run, row)
-    return row
-
-
-def _explain_possible_violation(run: Path) -> str | None:
-    """Return why a run without readable results may have found a violation; None if it cannot have."""
-    state = check_state_file.read(run)
-    if state is CheckState.VIOLATION:
-        return RESULTS_LOST
-    if os.path.lexists(run / RESULTS):
-        return _RESULTS_UNREADABLE
-    if state is CheckState.CHECKING:
-        return _KILLED_IN_CHECK
-    return None
-
-
-def _save_row(run: Path, row: Row) -> None:
-    """Save the row durably. Raises `EnvironmentFailure` if that fails.
-
-    The error is a `LostViolationError` if the run may have found a violation, because the exception is all that a
-    campaign learns of such a run on a remote worker.
-    """
-    try:
-        save(run / "row.json", row)
-    except EnvironmentFailure as failure:
-        if row.verdict is Outcome.INVALID:
-            raise LostViolationError(f"{row.run}: {_ROW_LOST}: {failure}") from failure
-        if row.may_hide_failure:
-            raise LostViolationError(f"{row.run}: {row.reason} ({failure})") from failure
-        raise
-    sync(run / "row.json", run)
-    check_state_file.release(run)
 
 
 # -- reading stored runs
@@ -214,7 +110,7 @@ def parse_run_name(name: str) -> tuple[str, int]:
 # -- building rows
 
 
-def _build_row(
+def build_row(
     store: Path, run: Path, assignment: Assignment, verdict: Outcome, ended: str, reason: str, seconds: float
 ) -> Row:
     """Return a row with the assignment and the outcome, but without any data from the run's results."""
@@ -234,11 +130,11 @@ def _build_row(
     )
 
 
-def _build_row_from_results(store: Path, run: Path, assignment: Assignment, facts: Facts, seconds: float) -> Row:
+def build_row_from_results(store: Path, run: Path, assignment: Assignment, facts: Facts, seconds: float) -> Row:
     results = facts.results
     outcome, ended = results.ending
     return msgspec.structs.replace(
-        _build_row(store, run, assignment, outcome, ended, results.reason, round(max(seconds, 0.0), 3)),
+        build_row(store, run, assignment, outcome, ended, results.reason, round(max(seconds, 0.0), 3)),
         **_extract_baseline_fields(results),
         version=results.version,
         system_version=results.system_version,
@@ -268,7 +164,7 @@ def _read_standalone_row(store: Path, run: Path) -> Row | None:
     """Return the row of a run that `splitbrain run` made outside a campaign, or None if there is no run."""
     if not (run / DEFINITION).exists():
         return None
-    began = _read_mtime(run / DEFINITION)
+    began = read_mtime(run / DEFINITION)
     facts = read_facts(run)
     cell_and_seed = parse_run_command(facts.results.command) if facts is not None else None
     test = read_test(run)
@@ -277,7 +173,7 @@ def _read_standalone_row(store: Path, run: Path) -> Row | None:
         campaign="", job="", cell=cell, seed=seed or 0, attempt=1, began=began, version=test.version
     )
     if facts is not None:
-        row = _build_row_from_results(store, run, assignment, facts, _read_mtime(run / RESULTS) - began)
+        row = build_row_from_results(store, run, assignment, facts, read_mtime(run / RESULTS) - began)
         if (
             row.verdict is Outcome.VALID
             and (run / HISTORY).exists()
@@ -299,8 +195,8 @@ def _build_unfinished_row(store: Path, run: Path, assignment: Assignment) -> Row
     """Return the row of a run without results: interrupted if it left a marker file, otherwise incomplete."""
     if (run / INTERRUPTED).exists():
         reason = "a signal stopped it before it was checked"
-        return _build_row(store, run, assignment, Outcome.INTERRUPTED, "interrupted", reason, 0.0)
-    return _build_row(store, run, assignment, Outcome.INCOMPLETE, "", "it has not ended yet, or was killed", 0.0)
+        return build_row(store, run, assignment, Outcome.INTERRUPTED, "interrupted", reason, 0.0)
+    return build_row(store, run, assignment, Outcome.INCOMPLETE, "", "it has not ended yet, or was killed", 0.0)
 
 
 def _mark_unknown(row: Row, problem: str) -> Row:
@@ -308,7 +204,7 @@ def _mark_unknown(row: Row, problem: str) -> Row:
     return msgspec.structs.replace(row, verdict=Outcome.UNKNOWN, ended="ended", reason=problem, signature=None)
 
 
-def _read_mtime(path: Path) -> float:
+def read_mtime(path: Path) -> float:
     return path.stat().st_mtime
 
 

@@ -7,27 +7,23 @@ anywhere.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, TypeVar
 
 import msgspec
 
 from splitbrain.checkers import formats
-from splitbrain.checkers.client_metrics import FaultPeriod, Statistics, statistics
 from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.environments.base import Node, Origin, Pair
+from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
-from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.fault_results import FaultRow
-from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
+from splitbrain.harness.nemesis.fault_summary import FaultRow
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
-from splitbrain.harness.stored_runs.option_aliases import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.stored_runs.upgrade_legacy_records import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer
@@ -200,35 +196,6 @@ class SavedTest(msgspec.Struct, frozen=True):
         return len(self.nodes) if isinstance(self.nodes, list) else 0
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """The results and statistics of a finished run.
-
-    `minority_leader_cuts` and `majority_leader_cuts` count the leaders that a partition left on that side.
-    """
-
-    results: SavedResults
-    statistics: Statistics | None
-    minority_leader_cuts: int = 0
-    majority_leader_cuts: int = 0
-
-
-def read_facts(directory: Path) -> Facts | None:
-    """Return the facts of a run; None if it has no results. Reads the whole history."""
-    results = read_results(directory)
-    if results is None:
-        return None
-    events = read_events(directory / HISTORY)
-    if events is None:
-        return Facts(results=results, statistics=None)
-    sides = Counter(_leader_sides(events, read_test(directory).node_count))
-    return Facts(
-        results=results,
-        statistics=_compute_statistics(events, _fault_periods(results)),
-        minority_leader_cuts=sides["minority"],
-        majority_leader_cuts=sides["majority"],
-    )
-
-
 def read_results(directory: Path) -> SavedResults | None:
     """Return `results.json`; None if it is absent or invalid."""
     try:
@@ -297,40 +264,3 @@ def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) ->
         return f"{name}: {error.reason}"
     actual = count_occurrences(path, marker)
     return None if actual == count else f"{name} has {actual} of {count} {unit}"
-
-
-def _compute_statistics(events: Sequence[Event], periods: Sequence[FaultPeriod]) -> Statistics | None:
-    """Return the statistics of a history, or None if its numbers overflow."""
-    try:
-        return statistics(events, periods)
-    except OverflowError:  # the history has absurdly large timestamps
-        return None
-
-
-def _fault_periods(results: SavedResults) -> list[FaultPeriod]:
-    """Return the times of the faults in nanoseconds."""
-    return [(int(row.begin * 1e9), None if row.end is None else int(row.end * 1e9)) for row in results.fault_rows]
-
-
-def _leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
-    """Yield the side of each leader in each proven partition: `minority` or `majority`."""
-    for fault in recorded_faults(events):
-        links = _cut_links(fault) if fault.begun.evidence and nodes else None
-        yield from (side_of(leader, links, nodes) for leader in fault.begun.leaders if links)
-
-
-def _cut_links(fault: RecordedFault) -> Collection[Pair]:
-    """Return the links that a recorded fault cut, or nothing if this version does not know the fault."""
-    kind = FAULTS.get(fault.name)
-    if kind is None or fault.begun.resolved is None:
-        return ()
-    try:
-        return kind.decode_injection(fault.begun.resolved).cut_links
-    except msgspec.ValidationError:
-        return ()
-
-
-def side_of(node: Node, links: Collection[Pair], nodes: int) -> str:
-    """Return `majority` if the node can still exchange packets with a majority, itself included, else `minority`."""
-    cut_off = {other for link in links if node in link for other in link} - {node}
-    return "majority" if 2 * (nodes - len(cut_off)) > nodes else "minority"

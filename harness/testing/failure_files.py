@@ -10,7 +10,7 @@ from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.harness.escape import shell
 from splitbrain.harness.testing.assertions import VIOLATION_ATTRIBUTE
-from splitbrain.harness.testing.recorder import Recorder
+from splitbrain.harness.testing.history_recorder import Recorder
 
 
 def save_failure_files(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[str]:

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
-    from splitbrain.harness.testing.recorder import Recorder as Recorder
+    from splitbrain.harness.testing.history_recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
     from splitbrain.harness.testing.run import simulate as simulate
     from splitbrain.harness.workloads.base import Workload as Workload
@@ -73,7 +73,7 @@ _MODULES = {
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
     "harness.testing.assertions": ("assert_linearizable",),
-    "harness.testing.recorder": ("Recorder",),
+    "harness.testing.history_recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),
     "harness.version": ("__version__",),
     "harness.workloads.base": ("Workload",),

@@ -13,7 +13,7 @@ from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
-from splitbrain.harness.agent.fault_measurements import ProcessExit
+from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check

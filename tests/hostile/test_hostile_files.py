@@ -23,11 +23,11 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness import undo_log
-from splitbrain.harness.campaign.audit import Summary
-from splitbrain.harness.campaign.baseline import Baseline
 from splitbrain.harness.campaign.directory import Definition
+from splitbrain.harness.campaign.known_failures import Baseline
+from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.artefact import Artefact
+from splitbrain.harness.run.failure_artefact import Artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.stored_runs.campaign_run_records import Assignment
 from splitbrain.harness.stored_runs.row import Row

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 _REEXECUTE = (
-    "import sys; from splitbrain.harness.environments import namespace; sys.exit(namespace.reexecute(sys.argv[1:]))"
+    "import sys; from splitbrain.harness.environments import unshare; sys.exit(unshare.reexecute(sys.argv[1:]))"
 )
 _END_S = 30.0
 

@@ -27,7 +27,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments import namespace
+from splitbrain.harness.environments import unshare
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
@@ -179,11 +179,11 @@ def no_namespaces() -> str | None:
     """Return in one line why machines in namespaces are not possible; None if they are."""
     if _SERVER is None:
         return "sshd is not installed: install the package openssh-server"
-    if (reason := namespace.why_unavailable()) is not None:
+    if (reason := unshare.why_unavailable()) is not None:
         return reason
     stages = ("unshare", "--mount", "unshare", "--user", f"--map-user={_UID}", f"--map-group={_UID}", "--net")
     probe = [*stages, "--keep-caps", "unshare", "--pid", "--fork", "--mount", "--mount-proc", "true"]
-    outside = () if namespace.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
+    outside = () if unshare.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
     try:
         subprocess.run([*outside, *probe], check=True, capture_output=True, text=True, timeout=DEADLINE_S)
     except subprocess.CalledProcessError as error:

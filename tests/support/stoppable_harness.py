@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness import cli
-from splitbrain.harness.environments import namespace
+from splitbrain.harness.environments import unshare
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.nemesis.fault import Injection, Observations
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.run import runner
 from splitbrain.harness.undo_log import FileUndoLog
@@ -65,8 +65,8 @@ def make_stopping(injection: type[Injection]) -> None:
 
 
 def main() -> None:
-    if "local" in sys.argv and not namespace.is_inside():
-        sys.exit(namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
+    if "local" in sys.argv and not unshare.is_inside():
+        sys.exit(unshare.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
     runner.FileUndoLog = StoppingLedger
     for injection in Injection.__subclasses__():
         make_stopping(injection)

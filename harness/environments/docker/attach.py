@@ -20,7 +20,7 @@ import msgspec
 from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import container_control, engine, run_resources, sidecar
+from splitbrain.harness.environments.docker import container_control, engine, run_resources, sidecar, subnets
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
@@ -88,7 +88,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         """Find out how the harness reaches the service: at the container's address, or at a published port."""
         direct = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
-        endpoints = [direct] if machine == engine.LOOPBACK or run_resources.is_routed(direct[0]) else []
+        endpoints = [direct] if machine == engine.LOOPBACK or subnets.is_routed(direct[0]) else []
         if (published := networking.published.get(self._system.port)) is not None:
             host, port = published
             endpoints.append((machine if host in ("", "0.0.0.0", "::", engine.LOOPBACK) else host, port))

@@ -12,7 +12,7 @@ import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 
-from splitbrain.harness.agent.pid_file_process import read_process_state
+from splitbrain.harness.agent.procfs import read_process_state
 from splitbrain.harness.environments.asyncio_runtime import boot_id
 
 LABEL = "splitbrain"

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.fault_measurements import CpuQuota, Listener, PortUse, ProcessExit
-from splitbrain.harness.agent.process_tree import decode_exit_status
+from splitbrain.harness.agent.measurement_types import CpuQuota, Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment

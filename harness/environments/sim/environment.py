@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 from typing import ClassVar
 
-from splitbrain.harness.agent.fault_measurements import DiskCounts, ProcessExit, Slowdown
-from splitbrain.harness.agent.traffic_shaping import Traffic
+from splitbrain.harness.agent.measurement_types import DiskCounts, ProcessExit, Slowdown
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
     Capability,

@@ -2,7 +2,7 @@
 
 It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-See `keys_and_config` for keys, and `installation` for what is installed on a machine.
+See `keys_and_config` for keys, and `install_and_clean` for what is installed on a machine.
 """
 
 from __future__ import annotations

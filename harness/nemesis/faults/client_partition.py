@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, PacketFilter
-from splitbrain.harness.nemesis.fault import (
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.injection import (
     Injection,
-    NodeFault,
     Observations,
     describe_missing_filters,
     describe_remaining_filters,

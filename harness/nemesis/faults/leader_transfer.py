@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
 

@@ -12,10 +12,11 @@ from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.environments.cluster_members import member_node
-from splitbrain.harness.nemesis.fault import Injection, NodeFault, Observations, nonzero_counts
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
-from splitbrain.harness.systems.cluster import ClusterObservation
+from splitbrain.harness.systems.cluster_health import ClusterObservation
 
 
 class ChangedMembers(Injection, frozen=True):

@@ -9,12 +9,12 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.agent.fault_measurements import QueueCounts
-from splitbrain.harness.agent.traffic_shaping import Traffic
+from splitbrain.harness.agent.measurement_types import QueueCounts
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import (
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.injection import (
     Injection,
-    NodeFault,
     Observations,
     describe_missing_filters,
     describe_remaining_filters,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
-from splitbrain.harness.agent.fault_measurements import PortUse
+from splitbrain.harness.agent.measurement_types import PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions
-from splitbrain.harness.nemesis.fault import Injection, Observations, OutageFault, build_process_evidence
+from splitbrain.harness.nemesis.fault import OutageFault
+from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 

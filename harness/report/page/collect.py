@@ -30,8 +30,9 @@ from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.nemesis.fault_results import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_summary import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
+from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page import failure_context
 from splitbrain.harness.report.page.chart_data import (
@@ -68,7 +69,6 @@ from splitbrain.harness.stored_runs.saved_run import (
     read_results,
     read_test,
 )
-from splitbrain.harness.test import replay_command
 from splitbrain.harness.untrusted_files import BadRecord, node_files
 from splitbrain.harness.workloads import WORKLOADS
 

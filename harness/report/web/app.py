@@ -35,7 +35,7 @@ from splitbrain.harness.report.web.jinja_rendering import quote_path, render_tem
 from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
 from splitbrain.harness.report.web.run_index import StoreIndex
 from splitbrain.harness.report.web.run_pages import RunPageRenderer, is_live
-from splitbrain.harness.report.web.safe_paths import (
+from splitbrain.harness.report.web.store_files import (
     StorePath,
     list_directory,
     open_file,

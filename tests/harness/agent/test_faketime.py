@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent import faketime
-from splitbrain.harness.agent.fault_measurements import ClockShift
+from splitbrain.harness.agent.measurement_types import ClockShift
 from splitbrain.harness.agent.pid_file_process import Process
 from support.waiting import eventually
 

@@ -18,12 +18,13 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.agent.fault_measurements import DiskCounts
 from splitbrain.harness.agent.fault_processes import has_spare_memory
 from splitbrain.harness.agent.iptables_chains import FilterError, Filters
 from splitbrain.harness.agent.iptables_rules import drop_rules
 from splitbrain.harness.agent.link_probes import Probe
-from splitbrain.harness.agent.pid_file_process import Process, read_process_state
+from splitbrain.harness.agent.measurement_types import DiskCounts
+from splitbrain.harness.agent.pid_file_process import Process
+from splitbrain.harness.agent.procfs import read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 20.0

@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.netlink import (
+from splitbrain.harness.agent.netlink import parse_error_code
+from splitbrain.harness.agent.nfqueue_socket import (
     ACCEPT,
     REPEAT,
     Packet,
     PacketVerdict,
     QueueSocket,
     configuration_message,
-    parse_error_code,
     parse_packet,
     verdict_message,
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from splitbrain.harness.agent.fault_measurements import CpuQuota
+from splitbrain.harness.agent.measurement_types import CpuQuota
 from splitbrain.harness.agent.read_cpu_quota import read_cpu_quota
 
 

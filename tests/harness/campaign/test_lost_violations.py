@@ -15,15 +15,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign import merge
-from splitbrain.harness.campaign.audit import write_summary
+from splitbrain.harness.campaign import merge, save_row
 from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.campaign.runner import write_summary
+from splitbrain.harness.campaign.save_row import RESULTS_LOST
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state_file, runner
 from splitbrain.harness.run.check_state_file import CheckState
-from splitbrain.harness.stored_runs import row_from_run_files
 from splitbrain.harness.stored_runs.campaign_run_records import load_assignment, load_row
-from splitbrain.harness.stored_runs.row_from_run_files import RESULTS_LOST
 from splitbrain.harness.stored_runs.sqlite_index import open_catalogue
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
@@ -162,13 +161,11 @@ def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(c
         raise EnvironmentFailure("No space left on device")
 
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
-    monkeypatch.setattr(row_from_run_files, "save", full)
+    monkeypatch.setattr(save_row, "save", full)
     for ended in ("ended", "crash"):
         with pytest.raises(EnvironmentFailure) as failure:
-            row_from_run_files.record_exit(
-                run.parents[1], run, load_assignment(run), row_from_run_files.ProcessExit(ended, 1.0)
-            )
-        assert isinstance(pickle.loads(pickle.dumps(failure.value)), row_from_run_files.LostViolationError)
+            save_row.record_exit(run.parents[1], run, load_assignment(run), save_row.ProcessExit(ended, 1.0))
+        assert isinstance(pickle.loads(pickle.dumps(failure.value)), save_row.LostViolationError)
 
 
 @pytest.mark.parametrize(
@@ -274,8 +271,8 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
         run = shard / "000-2"
         forget_ending(run)
-        process_exit = row_from_run_files.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
-        row_from_run_files.record_exit(shard.parent, run, load_assignment(run), process_exit)
+        process_exit = save_row.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
+        save_row.record_exit(shard.parent, run, load_assignment(run), process_exit)
         write_summary(CampaignDirectory(shard.parent, shard))
     splitbrain("merge", *shards, twin)
     code, out, _ = splitbrain("gate", "campaign", "--max-unknown", 1)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign import retention, safe_deletion
+from splitbrain.harness.campaign import delete_generated_files, retention
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan import StoreBudget
@@ -208,8 +208,8 @@ def test_all_optional_files_that_splitbrain_wrote_go(splitbrain, campaign_of, st
     single = shutil.copytree(run, store / "register-sim-shrunk" / stamp(), ignore=shutil.ignore_patterns(*OF_A_JOB))
     for shrunk in (single, shutil.copytree(single, run / "shrunk")):
         add_files(shrunk, "shrink.json", "timeline.txt")
-    safe_deletion.delete_campaign(campaign)
-    safe_deletion.delete(safe_deletion.list_run_files(single))
+    delete_generated_files.delete_campaign(campaign)
+    delete_generated_files.delete(delete_generated_files.list_run_files(single))
     assert (campaign.exists(), files(single)) == (False, [])
 
 
@@ -224,7 +224,7 @@ def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
     campaigns = [path.parent for path in tmp_path.glob("*/store/*/campaign.json")]
     assert campaigns
     for campaign in campaigns:
-        safe_deletion.delete_campaign(campaign)
+        delete_generated_files.delete_campaign(campaign)
     assert [path for campaign in campaigns for path in files(campaign)] == []
 
 
@@ -245,7 +245,7 @@ def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch)
     old, by_old_version, newest = night(4), night(3), night(1)
     mine = add_files(by_old_version.rename(store / ".pruned-0123456789abcdef"), "000-1/notes.txt")
     mine += add_files(store, ".pruned-notes/report.md")
-    delete = safe_deletion.delete
+    delete = delete_generated_files.delete
 
     def interrupted(paths):
         if any(old in path.parents for path in paths):
@@ -254,7 +254,7 @@ def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch)
         delete(paths)
 
     with monkeypatch.context() as patch:
-        patch.setattr(safe_deletion, "delete", interrupted)
+        patch.setattr(delete_generated_files, "delete", interrupted)
         with pytest.raises(KeyboardInterrupt):
             pruned(store, days=2)
     pruned(store, days=90)

@@ -8,7 +8,7 @@ import pytest
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.artefact import build_artefact, read_artefact
+from splitbrain.harness.run.failure_artefact import build_artefact, read_artefact
 from splitbrain.harness.store import save
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.testing.definition import define_case

@@ -16,12 +16,13 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.fault import Injection, NodeFault
+from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.partition import Partition
+from splitbrain.harness.nemesis.injection import Injection
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
-from splitbrain.harness.run.outside_interference import is_down
-from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.run.availability import is_down
+from splitbrain.harness.systems.cluster_health import Cluster
 from splitbrain.harness.systems.raft import Raft
 from support.synthetic_clusters import requested
 

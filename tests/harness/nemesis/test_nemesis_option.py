@@ -13,7 +13,8 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesis, parse_nemesis, select_possible_faults
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesis, parse_nemesis
+from splitbrain.harness.nemesis.select_faults import select_possible_faults
 
 EVERYTHING = frozenset(Capability)
 

@@ -16,12 +16,12 @@ from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
-from splitbrain.harness.nemesis.fault_results import fault_rows
+from splitbrain.harness.nemesis.fault_summary import fault_rows
 from splitbrain.harness.nemesis.record import parse_outcome, recorded_faults
-from splitbrain.harness.run.artefact import read_artefact
+from splitbrain.harness.run.failure_artefact import read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
-from splitbrain.harness.stored_runs.saved_run import read_facts
+from splitbrain.harness.stored_runs.run_statistics import read_facts
 
 RUNS = sorted((Path(__file__).parent / "recorded_runs").iterdir())
 every_run = pytest.mark.parametrize("run", RUNS, ids=lambda run: run.name)

@@ -18,8 +18,6 @@ from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Templat
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
-from splitbrain.harness.nemesis.nemesis_option import RecurringFault
-from splitbrain.harness.nemesis.operations import Nemesis
 from splitbrain.harness.nemesis.random_schedule import (
     MAX_EXTENSION_S,
     ONLY_IF_PROVED,
@@ -30,6 +28,8 @@ from splitbrain.harness.nemesis.random_schedule import (
     random_request,
 )
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
+from splitbrain.harness.nemesis.select_faults import RecurringFault
+from splitbrain.harness.nemesis.worker import Nemesis
 
 
 def recurring(*names, interval_s=5.0, rarity=1.0):

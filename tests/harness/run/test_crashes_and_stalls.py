@@ -4,9 +4,10 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.agent.fault_measurements import ProcessExit
+from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.nemesis.record import Begun, Ended
-from splitbrain.harness.run.judge import Findings, judge
+from splitbrain.harness.run.checks import Findings
+from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.raft_impl import register

@@ -19,13 +19,13 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.run.artefact import read_artefact
 from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.diff import first_difference
+from splitbrain.harness.run.failure_artefact import read_artefact
 from splitbrain.harness.run.replay import (
     bisect_code,
     build_replay_test,
     confidence_interval,
-    first_difference,
     is_exact_replay,
     tally_replays,
 )

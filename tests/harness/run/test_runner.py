@@ -9,7 +9,7 @@ import pytest
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.agent.traffic_shaping import Traffic
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments.base import ConnectFailed
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.artefact import first_signature, read_artefact
+from splitbrain.harness.run.failure_artefact import first_signature, read_artefact
 from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.fault_measurements import CpuQuota, QueueCounts
-from splitbrain.harness.agent.traffic_shaping import Traffic
+from splitbrain.harness.agent.measurement_types import CpuQuota, QueueCounts
+from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments.base import Capability, NodeObservation
 from splitbrain.harness.environments.docker.image_environment import PodEnvironment
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.fault_measurements import (
+from splitbrain.harness.agent.measurement_types import (
     ClockShift,
     CpuQuota,
     DiskCounts,
@@ -21,11 +21,11 @@ from splitbrain.harness.agent.fault_measurements import (
 )
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.fault import Observations
 from splitbrain.harness.nemesis.faults.partition import Partition
+from splitbrain.harness.nemesis.injection import Observations
 from splitbrain.harness.nemesis.record import is_proved, unproved_nodes
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.cluster import ClusterObservation
+from splitbrain.harness.systems.cluster_health import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,
     FIVE,

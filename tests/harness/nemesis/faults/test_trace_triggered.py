@@ -15,7 +15,8 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.trace_triggered import RARE_EVENTS
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis, select_possible_faults
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.select_faults import select_possible_faults
 from splitbrain.harness.testing.definition import define_case
 from splitbrain.harness.testing.run import run_case
 

@@ -14,12 +14,12 @@ from splitbrain import System
 from splitbrain.harness.agent.local_addresses import Addresses
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.environments.node_addresses import AddressBook
+from splitbrain.harness.environments.node_by_address import AddressBook
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.record import Begun
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.cluster_health import Cluster
 from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import FIVE, calm, injection
 

@@ -2,7 +2,7 @@
 
 It starts each operation on its thread, records the invocation and the completion, and wakes up when the next operation
 is due. An operation is invoked only once its thread is prepared, so the time spent connecting does not count as
-concurrency. The nemesis records its own operations (`nemesis.operations`).
+concurrency. The nemesis records its own operations (`nemesis.worker`).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from itertools import islice
 from pathlib import Path
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.gate import FailureGroup
+from splitbrain.harness.campaign.failure_groups import FailureGroup
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.run_text import timeline_lines
 from splitbrain.harness.report.shrink_text import render_shrunk_run

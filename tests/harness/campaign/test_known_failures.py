@@ -7,12 +7,12 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign import baseline
+from splitbrain.harness.campaign import known_failures
 from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.option_aliases import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.definition import define_case
 from support.campaigns import CELL, STALE, accepting, summary
@@ -36,9 +36,9 @@ def failed(rows):
 def accept(tmp_path):
     """A function: the baseline of these runs, written to a file and read again."""
 
-    def written(*accepted, before=baseline.EMPTY_BASELINE):
-        baseline.write_baseline(tmp_path / "known.json", accepted, before)
-        return baseline.read_baseline(tmp_path / "known.json")
+    def written(*accepted, before=known_failures.EMPTY_BASELINE):
+        known_failures.write_baseline(tmp_path / "known.json", accepted, before)
+        return known_failures.read_baseline(tmp_path / "known.json")
 
     return written
 

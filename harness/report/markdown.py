@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.harness.campaign.compare import CellSlowdown, Comparison
-from splitbrain.harness.campaign.gate import FailureGroup, GateDecision
+from splitbrain.harness.campaign.failure_groups import FailureGroup
+from splitbrain.harness.campaign.gate import GateDecision
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.report.campaign_text import describe_tested

@@ -1,0 +1,113 @@
+"""Select the requested faults that an environment supports."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from types import MappingProxyType
+
+import msgspec
+
+from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_spec
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+
+_MAX_FULL_RATE_FAULTS = 4
+"""With more fault types than this at their full rate, a cluster would have no time to make progress."""
+
+
+class RecurringFault(msgspec.Struct, frozen=True):
+    """A type of fault that is injected repeatedly, restricted to what one environment supports.
+
+    `kinds` are the supported kinds. A `rarity` of 2 doubles the time between injections without changing their
+    duration.
+    """
+
+    fault: type[Fault]
+    given: Mapping[str, str | float] = {}
+    interval_s: float = 10.0
+    rarity: float = 1.0
+    kinds: tuple[str, ...] = ()
+    has_leader: bool = True
+    """Whether the system reports a leader that the fault can target."""
+    is_lasting: bool = False
+    """Whether the fault is injected only at the end of the run, when the cluster must serve every register despite it.
+    """
+    alternates: bool = False
+    """Whether every other injection, starting with the first, uses `Fault.follower_choices`. A short run has too few
+    injections to leave this to chance.
+    """
+
+
+# -- support in an environment -----------------------------------------------------------------------------------------
+
+
+def select_possible_faults(
+    specs: Sequence[NemesisSpec],
+    capabilities: Collection[Capability],
+    environment: str,
+    has_leader: bool = True,
+    obstacles: Mapping[Capability, str] = MappingProxyType({}),
+    has_trace: bool = True,
+) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
+    """Return the faults that an environment supports, and the reason for each skipped fault or kind.
+
+    Each fault is restricted to its supported kinds. `obstacles` gives the reason why a capability cannot be used.
+    Raises `UsageError` if the user named a fault that is not possible.
+    """
+    faults: list[RecurringFault] = []
+    skipped: dict[str, str] = {}
+    for spec in specs:
+        if FAULTS[spec.name].is_triggered and not has_trace:
+            skipped[spec.name] = "the nodes write no Raft traces"
+            if spec.named:
+                raise UsageError(f"--nemesis {spec.name}: not possible: {skipped[spec.name]}")
+            continue
+        needed = _required_capabilities(spec)
+        lacking = {
+            kind: obstacles.get(capability, f"{environment} lacks {capability} here")
+            for kind, capability in needed.items()
+            if capability in obstacles or capability not in capabilities
+        }
+        kinds = tuple(kind for kind in needed if kind not in lacking)
+        if lacking and spec.named and (not kinds or "kind" in spec.given):
+            (reason, *_) = lacking.values()
+            raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
+        if not has_leader and (words := LEADER_OPTIONS.intersection(map(str, spec.given.values()))):
+            raise UsageError(f"--nemesis {format_spec(spec)}: not possible: the system reports no {min(words)}")
+        skipped |= {_format_label(spec.name, kind): reason for kind, reason in lacking.items()}
+        if kinds:
+            # With `all`, each fault is injected less often, or the cluster would never make progress.
+            rarity = (
+                1.0
+                if spec.named
+                else max(1.0, sum(not kind.is_triggered for kind in FAULTS.values()) / _MAX_FULL_RATE_FAULTS)
+            )
+            fault = RecurringFault(
+                FAULTS[spec.name], spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
+            )
+            faults.append(fault)
+    return tuple(faults), skipped
+
+
+def is_skipped(name: str, skipped: Collection[str]) -> bool:
+    """Return whether `select_possible_faults` skipped every kind of the named fault."""
+    return name in skipped or all(_format_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
+
+
+def _format_label(name: str, kind: str) -> str:
+    return f"{name}:{kind}" if kind else name
+
+
+def _required_capabilities(spec: NemesisSpec) -> Mapping[str, Capability]:
+    """Return the capability needed by each kind that the spec allows.
+
+    If the spec combines its kind with a parameter of another kind, that other kind is included.
+    """
+    requested_kind = spec.given.get("kind")
+    needed = FAULTS[spec.name].capabilities()
+    return {
+        kind: capability for kind, capability in needed.items() if requested_kind in (None, kind) or kind in spec.given
+    }

@@ -1,0 +1,59 @@
+"""Build the command line that replays a recorded test, including the options that a record may not supply."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from splitbrain.harness import options
+from splitbrain.harness.escape import shell
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.workloads import WORKLOADS
+
+
+class RecordedTest(Protocol):
+    """The fields of a recorded test that the user must confirm on the command line before a replay."""
+
+    @property
+    def system(self) -> str: ...
+    @property
+    def workload(self) -> str: ...
+    @property
+    def hosts(self) -> str | None: ...
+    @property
+    def base_image(self) -> str | None: ...
+    @property
+    def subnet(self) -> str | None: ...
+    @property
+    def identity(self) -> str | None: ...
+    @property
+    def known_hosts(self) -> str | None: ...
+    @property
+    def accept_unknown_hosts(self) -> bool: ...
+
+
+SENSITIVE_SETTINGS = ("base_image", "subnet", "identity", "known_hosts", "accept_unknown_hosts")
+"""The settings that are never taken from a record: the image that runs as root, the subnet, and SSH trust."""
+
+
+def sensitive_settings(test: RecordedTest) -> dict[str, object]:
+    """Return the test's `SENSITIVE_SETTINGS` that differ from their defaults."""
+    values = {name: getattr(test, name) for name in SENSITIVE_SETTINGS}
+    return {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
+
+
+def user_code_flags(system: str, workload: str) -> list[str]:
+    """Return the shell-quoted `--system` and `--workload` flags for code outside the installed packages, if any."""
+    flags = [f"--system {shell(system)}"] if SYSTEMS.is_user_code(system) else []
+    return [*flags, *([f"--workload {shell(workload)}"] if WORKLOADS.is_user_code(workload) else [])]
+
+
+def replay_command(recorded: str, test: RecordedTest) -> str:
+    """Return the command that replays a run or an artefact of the test.
+
+    It spells out user code, hosts and sensitive settings, since a replay does not take those from the record.
+    """
+    host_flags = [] if test.hosts is None else [f"--hosts {shell(test.hosts)}"]
+    settings = map(shell, options.to_arguments(sensitive_settings(test)))
+    return " ".join(
+        ["splitbrain replay", shell(recorded), *user_code_flags(test.system, test.workload), *host_flags, *settings]
+    )
