@@ -9,6 +9,7 @@ import pytest
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.agent.netem_model import Traffic
 from splitbrain.harness.environments.base import ConnectFailed
 from splitbrain.harness.environments.sim.environment import SimEnvironment
@@ -148,6 +149,18 @@ def test_an_environment_that_breaks_is_evidence_and_is_torn_down(run_test):
     assert directory.results.exists()
 
 
+class BreakingTwice(Breaking):
+    mistake = EnvironmentFailure("the engine died")
+
+    async def fetch(self, directory):
+        raise EnvironmentFailure("no logs could be fetched")
+
+
+def test_a_failure_during_teardown_does_not_hide_the_one_that_aborted_the_run(run_test):
+    results, _ = run_test(definition(1), BreakingTwice)
+    assert results.reason == "the run was aborted: the engine died; during teardown: no logs could be fetched"
+
+
 def test_a_bug_is_raised_after_the_environment_was_torn_down_and_leaves_the_history(run_test, tmp_path):
     environment = type("Buggy", (Breaking,), {"mistake": LookupError("a bug")})
     with pytest.raises(LookupError, match="a bug"):
@@ -203,6 +216,28 @@ def test_a_machine_that_is_lost_is_not_blamed_on_the_cluster(run_test):
     results, _ = run_test(definition(1, nemesis="none", recovery_limit_s=3.0), Lost)
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason == "the run was aborted: n2: its machine keeps silent"
+
+
+class KilledInClosingRestart(SimEnvironment):
+    """The OOM killer ends every node in the closing restart, which is the only one that begins after 3 s."""
+
+    is_out_of_memory = False
+
+    async def start(self, node):
+        self.is_out_of_memory = self.now_ns() > 3e9
+        if not self.is_out_of_memory:
+            await super().start(node)
+
+    async def unexpected_exits(self, node):
+        return [ProcessExit(1, -9, "SIGKILL", is_foreign=True)] if self.is_out_of_memory else []
+
+
+def test_an_external_kill_in_the_closing_restart_is_not_blamed_on_the_cluster(run_test, monkeypatch):
+    monkeypatch.setattr(Raft, "node_exit_is_failure", False)  # as for a user's system
+    test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
+    results, _ = run_test(test, KilledInClosingRestart)
+    assert results.verdict == Verdict.UNKNOWN
+    assert "recovery was not tested: n1 was ended by SIGKILL" in results.checks["recovery"].reason
 
 
 class Formless(SimEnvironment):
