@@ -177,6 +177,26 @@ def test_a_fault_that_could_not_be_applied_is_undone_since_it_may_be_in_force(wo
     assert it.ledger.open == {}
 
 
+class NeedsMajority(Imagined):
+    needs_majority = True
+
+
+def test_a_fault_does_not_begin_again_while_the_cluster_has_not_completed_its_undo(world):
+    it = world("remains")
+
+    async def test():
+        await it.controller.begin(NeedsMajority())
+        assert (await it.controller.end("imagined")).lifted
+        again = await it.controller.begin(NeedsMajority())
+        it.trail.fails.clear()
+        await it.controller.end("imagined")
+        return again
+
+    assert it.run(test) == Skipped(reason="imagined is not undone yet: a spectre")
+    assert it.trail.steps.count("apply") == 1
+    assert it.ledger.open == {}
+
+
 def test_evidence_is_waited_for_but_not_for_ever(world):
     it = world("evidence")
 
