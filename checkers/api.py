@@ -95,7 +95,7 @@ def _check_with_model(
 ) -> Result:
     """Run the check that the model needs, with its validation before and after the engines."""
     if has_isolation_levels(model) and is_automatic(engine):
-        return _check_transactions(history, model, isolation, meter)
+        return _check_transactions(history, model, isolation, meter, survey or ReplySurvey(history, model))
     if isolation is not None:
         what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
         raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
@@ -141,11 +141,13 @@ def _diagnose_violation(result: Result) -> Result:
     return result
 
 
-def _check_transactions(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:
+def _check_transactions(
+    history: History, model: Model, isolation: str | None, meter: Meter, survey: ReplySurvey
+) -> Result:
     """Check a history of transactions against an isolation level."""
     from splitbrain.checkers.transactions.check import check_isolation
 
-    name, types = built_in_name(model), ReplyTypes(ReplySurvey(history, model), model)
+    name, types = built_in_name(model), ReplyTypes(survey, model)
     typed = TypedCheck(history, model, types, meter, lambda part, _: check_isolation(part, name, isolation, meter))
     return typed.check_isolation(isolation)
 
