@@ -15,7 +15,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-slow lint check fuzz fuzz-models fuzz-queues lock wheel clean
+.PHONY: help setup test-setup demo test test-slow lint check reference fuzz fuzz-models fuzz-queues lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -38,9 +38,12 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy benchmarks
+	$(VENV)/bin/mypy benchmarks scripts/generate_reference.py
 
 check: lint test ## run all that a change must pass
+
+reference: test-setup ## generate docs/reference from the code
+	$(VENV)/bin/python scripts/generate_reference.py
 
 fuzz: setup ## compare verdicts on random histories with brute force; options in FUZZ_ARGS="--count N --seed S --jobs N"
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz $(FUZZ_ARGS)

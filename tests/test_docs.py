@@ -13,6 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 
@@ -302,7 +303,8 @@ def test_the_program_for_users_of_porcupine_runs():
     exec(program, {})
 
 
-PAGES = [*DOCUMENTS, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
+REFERENCE = sorted((ROOT / "docs" / "reference").glob("*.md"))
+PAGES = [*DOCUMENTS, *REFERENCE, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
 
 
 def links_of(page: Path) -> list[str]:
@@ -312,14 +314,15 @@ def links_of(page: Path) -> list[str]:
     return [target for target in targets if "://" not in target]
 
 
-def anchors_of(page: Path) -> set[str]:
+@cache
+def anchors_of(page: Path) -> list[str]:
     """Return the anchors that GitHub gives the headings."""
     pairs = pairwise(MarkdownIt().parse(page.read_text()))
     headings = [text.content for opening, text in pairs if opening.type == "heading_open"]
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_lead_to_files_and_headings_that_exist(page):
     def is_broken(link):
         path, _, anchor = link.partition("#")
@@ -327,6 +330,13 @@ def test_links_lead_to_files_and_headings_that_exist(page):
         return not target.exists() or (anchor and anchor not in anchors_of(target))
 
     assert [link for link in links_of(page) if is_broken(link)] == []
+
+
+@pytest.mark.parametrize("page", REFERENCE, ids=lambda page: page.name)
+def test_generated_headings_have_distinct_anchors(page):
+    """Anchors ignore case, so a link to `nemesis` could lead to `NEMESIS`."""
+    anchors = anchors_of(page)
+    assert {anchor for anchor in anchors if anchors.count(anchor) > 1} == set()
 
 
 def test_the_readme_links_to_every_page():
