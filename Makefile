@@ -15,7 +15,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-slow lint check reference fuzz fuzz-models fuzz-queues lock wheel clean
+.PHONY: help setup test-setup demo test test-slow lint check docs reference fuzz fuzz-models fuzz-queues lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -23,7 +23,7 @@ help: ## list the targets
 
 setup: $(SETUP) ## make .venv with all that splitbrain uses, and install missing system packages if root
 
-test-setup: $(TEST_SETUP) ## add what only tests and linters use
+test-setup: $(TEST_SETUP) ## add what only tests, linters and the manual use
 
 demo: setup ## test a correct Raft, then a broken one
 	$(VENV)/bin/splitbrain demo
@@ -38,9 +38,12 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy benchmarks scripts/generate_reference.py
+	$(VENV)/bin/mypy benchmarks scripts/generate_reference.py scripts/mkdocs_hooks.py
 
 check: lint test ## run all that a change must pass
+
+docs: test-setup ## build the manual as a site in build/site, and fail on a broken link
+	$(VENV)/bin/mkdocs build --strict
 
 reference: test-setup ## generate docs/reference from the code
 	$(VENV)/bin/python scripts/generate_reference.py
@@ -56,7 +59,7 @@ fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks 
 
 lock: setup ## pin the newest versions that pyproject.toml allows
 	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra report --output-file requirements.lock
-	$(LOCK) --all-extras --group lint --constraint requirements.lock --output-file requirements-test.lock
+	$(LOCK) --all-extras --group docs --group lint --constraint requirements.lock --output-file requirements-test.lock
 
 wheel: setup ## build dist/*.whl, and remove older ones
 	rm -f dist/*.whl
