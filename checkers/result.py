@@ -82,7 +82,7 @@ class Violation:
 
     @property
     def rows(self) -> list[Operation]:
-        """The counterexample in call order. Above MAX_ROWS, only the first and last operations and `blocked`."""
+        """The counterexample in call order. If it is long, only its first and last operations and `blocked`."""
         ordered = sorted(self.window, key=lambda op: op.call_rank)
         if len(ordered) <= MAX_ROWS:
             return ordered

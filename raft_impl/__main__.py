@@ -86,7 +86,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add("--log", type=Path, metavar="FILE", help="append the log to a file instead of stderr")
     timing = parser.add_argument_group("timing")
-    timing.add_argument("--heartbeat-ms", type=_positive, default=50, metavar="N")
+    timing.add_argument("--heartbeat-ms", type=_positive, default=50, metavar="N", help="time between heartbeats")
     timing.add_argument(
         "--election-ms",
         type=_positive,
@@ -94,7 +94,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="shortest election timeout; twice that is the longest",
     )
-    timing.add_argument("--tick-ms", type=_positive, default=10, metavar="N", help="the unit in which both are counted")
+    timing.add_argument("--tick-ms", type=_positive, default=10, metavar="N", help="resolution of the timers")
     _add_limits(parser.add_argument_group("limits (0: none)").add_argument)
     _add_faults(parser.add_argument_group("faults and their evidence").add_argument)
     return parser
@@ -107,18 +107,24 @@ def _add_limits(add: Callable[..., argparse.Action]) -> None:
         type=_count,
         default=usual.snapshot_entries,
         metavar="N",
-        help="until a snapshot",
+        help="take a snapshot after this many entries",
     )
     add(
         "--snapshot-bytes",
         type=_count,
         default=usual.snapshot_bytes,
         metavar="N",
-        help="of log until a snapshot",
+        help="take a snapshot after this many bytes of log",
     )
     add("--segment-bytes", type=_positive, default=usual.segment_bytes, metavar="N", help="size of the log's files")
     add("--chunk-bytes", type=_positive, default=usual.chunk_bytes, metavar="N", help="size of messages between nodes")
-    add("--max-sessions", type=_positive, default=usual.max_sessions, metavar="N", help="equal on all nodes")
+    add(
+        "--max-sessions",
+        type=_positive,
+        default=usual.max_sessions,
+        metavar="N",
+        help="number of client sessions to keep; must be equal on all nodes",
+    )
     add("--apply-per-tick", type=_count, default=0, metavar="N", help="entries applied in a tick, to let the state lag")
 
 
@@ -133,7 +139,7 @@ def _add_faults(add: Callable[..., argparse.Action]) -> None:
     )
     add("--disk", type=Path, metavar="FILE", help="a file that makes this node's disk faulty")
     add("--mutant", type=_mutant, metavar="ID", help="run a known-bad variant")
-    add("--seed", type=int, metavar="N", help="of the election timeouts; default: from the system")
+    add("--seed", type=int, metavar="N", help="seed of the election timeouts; random by default")
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:

@@ -22,7 +22,7 @@ PAUSE_S = 0.05
 
 
 class OperationError(Exception):
-    """An operation did not succeed. `code` is a row of the table in `errors`."""
+    """An operation did not succeed. `code` is one of the error codes in docs/raft.md."""
 
     def __init__(self, code: str, reply: Reply | None = None, message: str | None = None) -> None:
         super().__init__(message or (reply and reply.message) or ERRORS[code].sentence)

@@ -34,6 +34,13 @@ MAX_CODE_COLUMNS = 80
 NOTABLE_BASES = {"Enum", "Exception", "NamedTuple", "Protocol", "RuntimeError", "StrEnum", "ValueError"}
 """The base classes from outside splitbrain that matter to a user."""
 GENERATOR_METHODS = {"next", "update"}
+INTERNAL_MEMBERS = {
+    "History": {"columns", "of_numbered_events", "of_recording", "place_of"},
+    "Recorder": {"begin", "end", "only_looks", "outcome_of"},
+    "Result": {"with_violation"},
+    "System": {"ask_status", "blocking", "checked_command", "described", "finish", "open_client"},
+}
+"""Members that have no underscore because other modules of splitbrain call them, but that users have no need for."""
 
 
 class ApiPage(NamedTuple):
@@ -467,8 +474,10 @@ def describe_class(cls: type, definition: Definition) -> Iterator[str]:
 
     # Without a docstring, a field says no more than the constructor, and an override no more than the base class.
     known = {field.name for field in fields} | {name for base in public_bases for name in find_members(base)}
+    hidden = INTERNAL_MEMBERS.get(definition.name, set())
     if members.keys() >= GENERATOR_METHODS and definition.name != "Generator":
-        members = {name: member for name, member in members.items() if name not in GENERATOR_METHODS}
+        hidden = GENERATOR_METHODS
+    members = {name: member for name, member in members.items() if name not in hidden}
     shown = (member for name, member in members.items() if name[0] != "_" and (member.docstring or name not in known))
     yield from describe_members(definition.name, shown)
 

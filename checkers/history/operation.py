@@ -13,6 +13,7 @@ from splitbrain.checkers.history.display import format_argument, format_outcome,
 from splitbrain.checkers.history.hashable_values import PLAIN, exact_key
 
 NEMESIS: Final = "nemesis"
+"""The process, and the thread, that injects faults."""
 MISSING: Final = -1  # an index or a time that an event does not have
 NEVER = 1 << 62
 """The return rank of an operation that never returned: later than every other rank."""

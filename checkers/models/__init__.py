@@ -77,6 +77,7 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "list-append": list_append,
     "rw-register": rw_register,
 }
+"""The built-in models by name. Each function takes the initial value."""
 
 
 def get(name: str, initial: object = None) -> Model:

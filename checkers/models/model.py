@@ -21,6 +21,7 @@ from splitbrain.checkers.history.operation import Operation
 
 Predicate = Callable[[Operation], bool]
 State = Hashable
+"""The state of a model: any immutable, hashable value."""
 
 
 class Illegal:
@@ -31,6 +32,7 @@ class Illegal:
 
 
 ILLEGAL: Final = Illegal()
+"""What a step returns for an operation that is not legal in the given state."""
 Step = Callable[[Any, Operation], State | Illegal]
 """`step(state, operation)` returns the next state, or ILLEGAL if the operation is not legal in that state.
 

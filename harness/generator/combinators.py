@@ -1,15 +1,7 @@
 """Generators: pure descriptions of which operations to perform, on which thread and when.
 
 Generators never block, send messages or read a clock, so a schedule can be tested without a cluster. They follow
-Jepsen's `jepsen.generator.pure`. A generator is an immutable value with two methods:
-
-    next(context)           Return (answer, next generator). The answer is an invocation that is due
-                            (`context.invocation`), `Later(time)` or PENDING.
-                            Return None when exhausted; `next` is then never called again.
-    update(context, event)  Return the generator's state after an event, which is an invocation or a completion.
-
-After `Later`, `next` is called again at that time; after PENDING, only when an event has occurred. A generator that
-waits for anything other than the clock must therefore return PENDING.
+Jepsen's `jepsen.generator.pure`.
 """
 
 from __future__ import annotations
@@ -36,19 +28,26 @@ from splitbrain.harness.generator.context import (
 )
 
 Step = tuple[Answer, "Generator"]
+"""The result of `Generator.next`: the answer, and the generator to use afterwards."""
 
 
 class Generator(Protocol):
-    """See the module's documentation."""
+    """An immutable value that decides which operation to invoke next, on which thread and when.
+
+    After the answer `Later`, `next` is called again at that time; after PENDING, only when an event has occurred. A
+    generator that waits for anything other than the clock must therefore return PENDING. Once `next` has returned None,
+    it is never called again.
+    """
 
     def next(self, context: Context) -> Step | None:
-        """Return an invocation, `Later` or PENDING, with the generator to use afterwards; None if exhausted."""
+        """Return a due `context.invocation`, `Later` or PENDING, with the generator to use next; None if exhausted."""
 
     def update(self, context: Context, event: Event) -> Generator:
         """Return the generator to use after this invocation or completion."""
 
 
 Generators = tuple[Generator, ...]
+"""The generators that a combinator combines."""
 
 
 class _Stateless(Struct, frozen=True):
@@ -70,6 +69,7 @@ class Exhausted(_Stateless, frozen=True):
 
 
 EXHAUSTED: Final = Exhausted()
+"""A generator without any operations."""
 
 
 class Once(_Stateless, frozen=True):

@@ -14,6 +14,7 @@ from splitbrain.checkers.history import NEMESIS, Event, Key
 Thread = int | Literal["nemesis"]
 """A thread of control: a client worker, by number, or the nemesis."""
 Threads = tuple[Thread, ...]
+"""Several threads, in a fixed order."""
 
 
 class Template(NamedTuple):
@@ -37,8 +38,11 @@ class Pending(Enum):
 
 
 PENDING: Final = Pending.PENDING
+"""The answer of a generator that has no operation until another event occurs."""
 Waiting = Later | Literal[Pending.PENDING]
+"""The answers of a generator that has no operation yet."""
 Answer = Event | Waiting
+"""The answer of a generator: an invocation that is due, or what it waits for."""
 
 _NO_PROCESSES: Final[Mapping[Thread, int]] = {}
 
