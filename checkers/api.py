@@ -130,7 +130,10 @@ def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", al
 
 
 def _diagnose_violation(result: Result) -> Result:
-    """Return the result with the anomaly of its violation named, unless that would take longer than the check."""
+    """Return the result with the anomaly of its violation named.
+
+    The result is unchanged if the history has more than MAX_DIAGNOSED_OPERATIONS, or if time runs out.
+    """
     violation = result.violation
     if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
         return result
@@ -178,7 +181,8 @@ def _verify_drain_order(result: Result, history: History, model: Model, engine: 
 def _verify_key_independence(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
     """Return the result of a check by key if the verdict is the same when all keys share one state.
 
-    Raises ModelError if the verdicts differ, since only the author of the model knows which is intended.
+    If only one of the two checks is decided, the result is unknown. Raises ModelError if one is valid and the other
+    invalid, since only the author of the model knows which is intended.
     """
     shared = replace(model, per_key=False)
     if result.verdict is Verdict.VALID and replay(_interleave_witnesses(result), history.operations, shared) is None:
@@ -270,7 +274,7 @@ def _sample_states(result: Result, model: Model) -> Iterator[State]:
 
 
 def _require_known_operations(history: History, model: Model) -> None:
-    """Raise ModelError for the first operation that the model does not know, or that has a malformed argument."""
+    """Raise ModelError for an operation that the model does not know, or for a register's malformed cas."""
     if not model.operations:
         return
     for operation in history.columns.examples:

@@ -1,6 +1,6 @@
 """Budgets, and the meter that counts work against them.
 
-This is the only module in `checkers` that names the default clock. Every search takes a meter, so tests can inject
+This is the only module in `checkers` that imports `time`. Every search takes a meter, so tests can inject
 their own clock. A linear pass over a long history takes no meter, and iterates through `interruptible` instead.
 """
 
@@ -142,7 +142,10 @@ class Meter:
         return extended
 
     def part(self, *, steps: int | None = None, share: float = 1.0) -> "Meter":
-        """Return a meter for a subtask, limited to `steps`, to `share` of the time left, and to the bytes left."""
+        """Return a meter for a subtask, limited to `steps`, to `share` of the time left, and to the bytes left.
+
+        Its steps and bytes are not charged to this meter, and this meter's step limit does not apply to it.
+        """
         seconds = self.seconds_left
         seconds = None if seconds is None else share * seconds
         part = Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
@@ -181,19 +184,21 @@ def interruptible(items: Iterable[Item]) -> Iterator[Item]:
     The clock is read about once per ITEMS_PER_CLOCK_READ items, so a short iteration never raises. The meter comes from
     a context variable, since the hints of a model take only operations as arguments.
     """
-    return (
-        iter(items) if _active_meter.get() is None else chain.from_iterable(_chunks_with_deadline_checks(iter(items)))
-    )
+    return iter(items) if _active_meter.get() is None else chain.from_iterable(_chunk_with_deadline_checks(iter(items)))
 
 
 def check_deadline(size: int) -> None:
-    """Raise as `interruptible` does. Call this between uninterruptible passes over `size` items."""
+    """Raise BudgetExceededError if the current check is past its time limit.
+
+    Call this between uninterruptible passes over `size` items. As with `interruptible`, it never raises for fewer than
+    ITEMS_PER_CLOCK_READ.
+    """
     meter = _active_meter.get()
     if size >= ITEMS_PER_CLOCK_READ and meter is not None and meter.seconds_left == 0 and not meter.read_clock():
         raise BudgetExceededError(meter.exhausted)
 
 
-def _chunks_with_deadline_checks(items: Iterator[Item]) -> Iterator[Iterable[Item]]:
+def _chunk_with_deadline_checks(items: Iterator[Item]) -> Iterator[Iterable[Item]]:
     """Yield the items in chunks, checking the time limit between chunks."""
     yield islice(items, ITEMS_PER_CLOCK_READ)
     for item in items:

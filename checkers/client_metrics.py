@@ -66,7 +66,7 @@ def statistics(events: Sequence[Event], fault_periods: Iterable[FaultPeriod] = (
         p95_ms=percentile(answered, 95),
         p99_ms=percentile(answered, 99),
         max_ms=answered[-1] if answered else None,
-        recovery_s=_longest_recovery_s(timed, list(fault_periods)),
+        recovery_s=_find_longest_recovery_s(timed, list(fault_periods)),
     )
 
 
@@ -99,7 +99,7 @@ def _time_or_none(time_ns: int | None) -> int | None:
     return None if time_ns == MISSING else time_ns
 
 
-def _longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPeriod]) -> float | None:
+def _find_longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPeriod]) -> float | None:
     """Return the longest recovery after faults were healed, in seconds; see `Statistics.recovery_s`."""
     returns = sorted(
         (call.returned_ns, call.invoked_ns)
@@ -108,7 +108,7 @@ def _longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPer
     )
     begins = sorted(begin for begin, _ in fault_periods)
     worst: float | None = None
-    for healed_ns in _fault_free_times(fault_periods):
+    for healed_ns in _find_fault_free_times(fault_periods):
         recovered_ns = next((returned for returned, invoked in returns if invoked >= healed_ns), None)
         next_begin_ns = next((begin for begin in begins if begin > healed_ns), None)
         if next_begin_ns is not None and (recovered_ns is None or recovered_ns > next_begin_ns):
@@ -119,7 +119,7 @@ def _longest_recovery_s(calls: Sequence[_Call], fault_periods: Sequence[FaultPer
     return worst
 
 
-def _fault_free_times(fault_periods: Sequence[FaultPeriod]) -> list[int]:
+def _find_fault_free_times(fault_periods: Sequence[FaultPeriod]) -> list[int]:
     """Return the times at which the last active fault was healed, in ascending order."""
     changes = sorted(
         [(begin, 1) for begin, _ in fault_periods] + [(end, -1) for _, end in fault_periods if end is not None],

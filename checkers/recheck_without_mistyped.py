@@ -1,8 +1,8 @@
 """Check a history in which some replies have the wrong type, such as "1" where only integers were written.
 
 `models.find_mistyped_replies` decides whether such a reply is corrupt data or a mistake of the client. Either makes a
-check fail, so they are only sought after a failure. The history is then checked again without them, so that they hide
-no other violation.
+check fail, so the whole history is searched for them only after a failure. It is then checked again without them, so
+that they hide no other violation.
 """
 
 from bisect import bisect_left

@@ -57,7 +57,7 @@ def check_with_final_read(
 
 def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> History:
     """Return the history without the reads that are not final, except those whose results are impossible."""
-    last = {key: op.call_rank for key, op in _final_reads(history, final).items()}
+    last = {key: op.call_rank for key, op in _find_final_reads(history, final).items()}
     is_satisfiable = _make_satisfiable(history, model)
     indexes = [
         index
@@ -67,7 +67,7 @@ def _drop_earlier_reads(history: History, model: Model, final: FinalRead) -> His
     return history.part(indexes)
 
 
-def _final_reads(history: Iterable[Operation], final: FinalRead) -> dict[Key, Operation]:
+def _find_final_reads(history: Iterable[Operation], final: FinalRead) -> dict[Key, Operation]:
     """Return each key's last matching read, unless a later dequeue returned a value after all."""
     last = {op.key: op for op in history if final.matches(op)}
     last_non_empty = {op.key: op for op in history if op.f == final.f and op.status == "ok" and not final.matches(op)}
@@ -94,7 +94,7 @@ def _require_final_reads(result: Result, history: History, final: FinalRead) -> 
     """Return the result, but unknown instead of valid if an update was not followed by a final read of its key."""
     if result.verdict is not Verdict.VALID:
         return result
-    last = _final_reads(history, final)
+    last = _find_final_reads(history, final)
     for op in history:
         if op.f == final.f or op.status != "ok":
             continue

@@ -177,7 +177,7 @@ class _Register:
         """
         oldest, newest = missed[0].operation, missed[-1].operation
         last_fault = self._last_fault_before(return_time(read))
-        stale_since = self._oldest_retained_write_time(read, missed)
+        stale_since = self._find_oldest_retained_write_time(read, missed)
         is_known_stale = stale_since <= return_time(oldest)
         if not is_known_stale and self._comes_from_old_copy(read, missed):
             # All copies may have lost what was written before the last fault, so that part is no proof of lag.
@@ -199,7 +199,7 @@ class _Register:
             is_overwritten=self.changes_after(read),
         )
 
-    def _oldest_retained_write_time(self, read: Operation, missed: Sequence[Update]) -> float:
+    def _find_oldest_retained_write_time(self, read: Operation, missed: Sequence[Update]) -> float:
         """Return the completion time of the oldest missed write that the system is known to have retained, or infinity.
 
         A write that is read later vouches for the writes that it has overwritten, but only back to the last fault: a
@@ -384,7 +384,10 @@ def is_grow_only(ops: Iterable[Operation]) -> bool:
 
 
 def find_bank_misses(totals: Sequence[tuple[Operation, object]], expected: object) -> Iterator[Miss]:
-    """Yield a miss for each read with a wrong total. Part of a transfer may be lost if no later total is right."""
+    """Yield a miss for each read with a wrong total. Part of a transfer may be lost if no later total is right.
+
+    No single transfer can be blamed, so the `write` of each miss is the read itself.
+    """
     groups = [
         (is_right, [read for read, _ in group]) for is_right, group in groupby(totals, lambda t: t[1] == expected)
     ]

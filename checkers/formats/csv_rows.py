@@ -19,7 +19,7 @@ LITERALS = {"": None, "null": None, "nil": None, "none": None, "true": True, "fa
 
 
 def detect_delimiter(line: bytes, f: str = "f") -> str | None:
-    """Return the delimiter if the line is a header with a column for the operation's name; otherwise None."""
+    """Return the delimiter if the line is a header of 3 or more columns, one for the operation's name; else None."""
     text = line.decode(errors="replace")
     delimiter = max(DELIMITERS, key=text.count)
     names = [name.strip().strip('"') for name in text.split(delimiter)]

@@ -239,7 +239,7 @@ class FieldMapper:
 
 
 def _parse_time_unit(name: str) -> str | None:
-    """Return the unit of time that a name ends with."""
+    """Return the pattern in `UNITS` for the unit of time that a name ends with, or None."""
     word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
     stem = f"({_START}|{_END})?(ed)?(time(stamp)?|at|ts)?"
     return next((unit for unit in UNITS if matches_name(word, f"{stem}({unit})")), None)

@@ -69,7 +69,10 @@ def parse_events(
 
 
 def _to_record(form: dict[Any, Any]) -> dict[str, Any]:
-    """Return the map with string keys. A `:version` that is not an integer, such as a program's, is set aside."""
+    """Return the map with string keys. A `:version` that is not an integer is renamed, so that it gets no role.
+
+    Such a version may be that of a program.
+    """
     record = {
         keyword_name(field): value if field in (KEY, VALUE) else _unwrap_instant(value) for field, value in form.items()
     }

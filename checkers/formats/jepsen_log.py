@@ -98,7 +98,10 @@ class LogParser:
             return None
 
     def _add_continuation(self, number: int, text: str) -> None:
-        """Add a line without a log prefix to the current operation, if there is one."""
+        """Add a line without a log prefix to the current operation, if there is one.
+
+        Raises HistoryError if the line itself looks like an operation.
+        """
         if re.match(LOOKS_LIKE_OPERATION, text) or re.search(EMBEDDED_OPERATION, text):
             raise HistoryError(
                 f"{self._source}:{number}: {format_excerpt(text)} looks like an operation, but not `{EXAMPLE_LINE}`"

@@ -89,7 +89,10 @@ def format_argument(f: str, key: object, value: object) -> str:
 
 
 def format_outcome(operation: Any) -> str:  # noqa: ANN401 - an Operation, whose module imports this one
-    """Return the outcome of an operation: its result, `ok` if it had none, or `?` if it is unknown."""
+    """Return " -> " and the outcome of an operation: its result or `ok`, its error, or `?` if it is unknown.
+
+    A reported version, and the value that a failed operation saw, are included.
+    """
     if operation.status == "info":
         return " -> ?"
     version = "" if operation.version is None else f" @{operation.version}"

@@ -108,7 +108,7 @@ class TimeOrder:
         Ties are broken to agree with the witnesses. Where that is impossible, the next call of `relaxed_history` keeps
         the order of a process that the witnesses violate.
         """
-        required, process, tied_order = self._required_calls(witnesses), self._recording.process, dict[int, None]()
+        required, process, tied_order = self._find_required_calls(witnesses), self._recording.process, dict[int, None]()
         for timestamp, tie in self._ties.items():
             remaining = {owner: deque(numbers) for owner, numbers in tie.items()}
             while remaining:
@@ -128,7 +128,7 @@ class TimeOrder:
                     del remaining[owner]
         return self._build_history(tied_order)
 
-    def _required_calls(self, witnesses: Iterable[Iterable[Operation]]) -> dict[int, list[int]]:
+    def _find_required_calls(self, witnesses: Iterable[Iterable[Operation]]) -> dict[int, list[int]]:
         """For each tied return, return the last tied call of each process that a witness requires before it."""
         time, line, process = self._recording.time, self._recording.line, self._recording.process
         pairs = zip(self._pairs.calls, self._pairs.ends, strict=True)

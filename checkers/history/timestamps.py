@@ -17,7 +17,10 @@ EXPECTED_TIME_FORMAT = "a time must be a number, or a date such as 2026-07-01T10
 
 
 def parse_timestamp(time: object) -> float | None:
-    """Return a time as a number, an int unless it has a fraction; MISSING if it is unknown, None if malformed."""
+    """Return a time as a number, an int unless it has a fraction; None if it is malformed.
+
+    Returns MISSING for null, for NaN, and for a time whose magnitude is MAX_TIME or more.
+    """
     if time is None:
         return MISSING
     if isinstance(time, str):
@@ -33,7 +36,7 @@ def _parse_string(text: str) -> float | None:
     """Parse a number, or a date as nanoseconds since 1970; None if malformed. A date without a time zone is in UTC."""
     if date := _date_pattern().fullmatch(text):
         date_time, fraction, zone = date.groups("")
-        seconds = _epoch_seconds(date_time, zone)  # datetime would drop the nanoseconds
+        seconds = _parse_epoch_seconds(date_time, zone)  # datetime would drop the nanoseconds
         return None if seconds is None else seconds * NS_PER_SECOND + int(fraction[:9].ljust(9, "0"))
     number = re.fullmatch(NUMBER, text)
     return None if number is None else float(text) if number[1] else int(text)
@@ -46,7 +49,7 @@ def _date_pattern() -> re.Pattern[str]:
 
 
 @lru_cache(maxsize=256)
-def _epoch_seconds(date_time: str, zone: str) -> int | None:
+def _parse_epoch_seconds(date_time: str, zone: str) -> int | None:
     """Return an ISO date and time as Unix seconds, or None if invalid. A zone without + or - means UTC."""
     try:
         return int(datetime.fromisoformat(date_time + (zone if zone.startswith(("+", "-")) else "Z")).timestamp())

@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 
 def validate_operation(op: Operation, source: str, number: int) -> Operation:
-    """Return the operation with frozen values and `number` as its index. Raises HistoryError if it is malformed."""
+    """Return the operation with frozen values and `number` as its index. Raises HistoryError if it is malformed.
+
+    An operation that is `info` or has no return time becomes indeterminate, and loses its reply.
+    """
     problem = _find_problem(op)
     if problem:
         raise HistoryError(f"{source}: operation {number} ({op}) {problem}")

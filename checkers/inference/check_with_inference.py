@@ -87,7 +87,10 @@ class ModelCheck(Struct, frozen=True):
         return replace(outcome, hint="; ".join(self._suggest_options(outcome.result.violation, name)))
 
     def _confirm_in_time_order(self, outcome: ModelResult, name: str) -> ModelResult:
-        """Recheck in timestamp order if that conflicts with line order. Raises ModelError if the verdicts differ."""
+        """Recheck in timestamp order if that conflicts with line order. Raises ModelError if the verdicts differ.
+
+        Returns `outcome`, or the result of the recheck if that is unknown.
+        """
         loaded, verdict = self.loaded, outcome.result.verdict
         if loaded.order_by_time is None or verdict is Verdict.UNKNOWN:
             return outcome
@@ -268,7 +271,7 @@ def _precedes_all_updates(violation: Violation) -> bool:
 
 
 def _has_versions(history: History, guessed: str) -> bool:
-    """Return whether the history is of registers, and every successful update reports its version."""
+    """Return whether the guess is versioned-register, or a register whose successful updates all have versions."""
     if guessed not in ("register", "cas-register"):
         return guessed == "versioned-register"
     updates = [op for op in history.columns.examples if op.f in ("write", "cas") and op.status == "ok"]

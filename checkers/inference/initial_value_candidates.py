@@ -25,10 +25,10 @@ def candidate_initial_values(history: History) -> list[object]:
     end = next((op.return_rank for op in returned if op.status == "ok" and op.f != "append"), NEVER)
     early = sorted(takewhile(lambda op: op.call_rank < end, history), key=lambda op: op.return_rank)
     appended = [str(op.value) for op in early if op.f == "append"]
-    return [*dict.fromkeys(value for op in early for value in _implied_initial_values(op, appended)), UNOBSERVED_VALUE]
+    return [*dict.fromkeys(value for op in early for value in _infer_initial_values(op, appended)), UNOBSERVED_VALUE]
 
 
-def _implied_initial_values(op: Operation, appended: Sequence[str]) -> Iterator[object]:
+def _infer_initial_values(op: Operation, appended: Sequence[str]) -> Iterator[object]:
     """Yield the initial values that would explain what the operation observed."""
     if op.f == "cas" and op.status != "fail" and isinstance(op.value, tuple):
         yield from op.value[:1]

@@ -15,7 +15,10 @@ from splitbrain.checkers.result import Result, Verdict
 
 
 def check_keys(history: History, model: Model, engine: str, all_keys: bool, meter: Meter) -> Result:
-    """Check the keys one by one, and combine their results. The arguments have been validated."""
+    """Check the keys one by one, and combine their results. The arguments have been validated.
+
+    Stops at the first invalid key unless `all_keys`. The verdict is unknown if no relevant operation completed.
+    """
     if not has_completed_operation(history, model):
         return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
     results: list[Result] = []

@@ -13,7 +13,10 @@ NAME = "walk"
 
 
 def decide(history: History, model: Model, meter: Meter) -> Decision | None:
-    """Return the decision if completion order is legal or the only order; None if another may be legal. O(n)."""
+    """Return the decision if completion order is legal or the only order; None if another may be legal. O(n).
+
+    A queue or stack is never rejected here, but left to the queue engine.
+    """
     operations, observes = history.operations, model.observes
     state, step = make_in_place_step(model)
     order: list[int] = []

@@ -221,7 +221,10 @@ def _run_engines(problem: Problem, name: str) -> Decision:
 
 
 def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool) -> Decision | None:
-    """Try to reject the history by the model's rules or, if `check_parts`, by a part of it. None if that fails."""
+    """Try to reject the history by the model's rules or, if `check_parts`, by a part of it. None if that fails.
+
+    For a queue or stack, the queue engine takes the place of the rules.
+    """
     problem = Problem(history, model, meter, select_backend(len(history)))
     if not check_parts and _is_queue(problem):
         decision = _run_queue(problem)

@@ -71,7 +71,10 @@ class GreedyLinearizer:
         )
 
     def _find_enabling_cas(self, start: State, returning: Operation) -> Operation | None:
-        """Return the first cas of a shortest sequence that makes the operation legal, or itself if it is legal."""
+        """Return the first cas of a shortest sequence of pending cas that makes `returning` legal from `start`.
+
+        Returns `returning` itself if it is legal in `start`, and None if there is no such sequence.
+        """
         first, reached = {start: returning}, [start]
         for state in reached:
             if self._step(state, returning) is not ILLEGAL:

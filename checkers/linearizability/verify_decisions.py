@@ -34,7 +34,12 @@ IMPURE_STEP_HINT = "is its step pure, and does it read only the fields that `che
 def verify_decision(
     history: History, decision: Decision, model: Model, engine: str, meter: Meter, steps: int, span: TimeSpan
 ) -> Result:
-    """Return the result for one key, after replaying the decision's witness or confirming its counterexample."""
+    """Return the result for one key, after replaying the decision's witness or confirming its counterexample.
+
+    If the automatic choice of engine gave a rejection that is neither exhaustive nor confirmed, the search decides
+    again. A decision that cannot be verified yields unknown, or raises ModelError if the model's step seems to be
+    impure.
+    """
     indexes = find_relevant_indexes(history, model)
     key = history.columns.keys[0] if model.splits_keys else None
     result = partial(

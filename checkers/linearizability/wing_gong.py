@@ -68,7 +68,9 @@ def _search_depth_first(operations: Sequence[Operation], model: Model, meter: Me
                 continue
             linearized = config.linearized | 1 << index
             if cache.add(linearized, state):
-                yield Configuration(linearized, state, _enabled_after(graph, config.enabled, index, linearized), index)
+                yield Configuration(
+                    linearized, state, _find_enabled_after(graph, config.enabled, index, linearized), index
+                )
             if reductions.can_skip_alternatives(index, linearized):
                 return
 
@@ -121,7 +123,9 @@ def build_precedence_graph(operations: Sequence[Operation], meter: Meter) -> "nx
     return graph
 
 
-def _enabled_after(graph: "nx.DiGraph[int]", enabled: tuple[int, ...], index: int, linearized: int) -> tuple[int, ...]:
+def _find_enabled_after(
+    graph: "nx.DiGraph[int]", enabled: tuple[int, ...], index: int, linearized: int
+) -> tuple[int, ...]:
     """Return the operations that are enabled once `index` is linearized. `linearized` includes it."""
     unblocked = [
         later

@@ -57,12 +57,15 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
         reads=frozenset({"read"}),
         reads_change_state=True,
         likely_order=lambda operations: operations,  # if one order is legal, all are
-        find_anomaly=_wrong_total_finder(total, overdrafts),
+        find_anomaly=_make_wrong_total_finder(total, overdrafts),
     )
 
 
 def sum_balances(balances: State, overdrafts: bool) -> int | Fraction | str:
-    """Return the sum of the balances, or a string that describes the first invalid balance."""
+    """Return the sum of the balances, or a string that describes the first invalid balance.
+
+    Raises ModelError for a balance that is neither null nor a number, or that was rounded.
+    """
     accounts: Sequence[tuple[State, State]]
     if isinstance(balances, Mapping):
         accounts = [*balances.items()]
@@ -75,14 +78,14 @@ def sum_balances(balances: State, overdrafts: bool) -> int | Fraction | str:
     for account, balance in accounts:
         if balance is None:
             return f"account {format_value(account)} has null, which is not an amount"
-        amount = balance if type(balance) is int else _exact_amount(balance)
+        amount = balance if type(balance) is int else _convert_to_exact_amount(balance)
         if amount < 0 and not overdrafts:
             return f"account {format_value(account)} has {balance}, which is negative"
         total += amount
     return total.numerator if total.denominator == 1 else Amount(total)
 
 
-def _exact_amount(balance: object) -> Fraction:
+def _convert_to_exact_amount(balance: object) -> Fraction:
     """Convert a balance to an exact amount: 0.30000000000000004 is 30 cents. Raises ModelError."""
     number = getattr(balance, "value", balance)  # of a decimal in EDN
     if not isinstance(number, float | Decimal | Fraction) or not isfinite(number) or (number and not float(number)):
@@ -98,7 +101,7 @@ def _exact_amount(balance: object) -> Fraction:
     return rounded
 
 
-def _wrong_total_finder(initial: State, overdrafts: bool) -> FindAnomaly:
+def _make_wrong_total_finder(initial: State, overdrafts: bool) -> FindAnomaly:
     """Return a `find_anomaly` hint that finds the first read with an invalid balance or a wrong total."""
 
     def find_anomaly(operations: Sequence[Operation]) -> Anomaly | None:

@@ -52,7 +52,7 @@ def out_of_bounds_finder(initial: int) -> FindAnomaly:
                 low, high = low + max(0, op.value), high + min(0, op.value)
             is_integer = type(op.result) is int
             if not (low <= op.result <= high if is_integer else type(op.result) not in PLAIN):
-                return _out_of_bounds_anomaly(op, low, high, adds)
+                return _build_out_of_bounds_anomaly(op, low, high, adds)
         return None
 
     return find_anomaly
@@ -63,7 +63,7 @@ def reports_total(op: Operation) -> bool:
     return op.status == "ok" and (op.f == "read" or (op.result is not None and not op.echoed))
 
 
-def _out_of_bounds_anomaly(op: Operation, low: int, high: int, adds: Sequence[Operation]) -> Anomaly:
+def _build_out_of_bounds_anomaly(op: Operation, low: int, high: int, adds: Sequence[Operation]) -> Anomaly:
     """Return the anomaly for an operation that reported a total outside `low`..`high`."""
     core = {other.call_rank: other for other in interruptible(adds) if _affects_bound(other, op, low)} | {
         op.call_rank: op

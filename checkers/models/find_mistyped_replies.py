@@ -105,7 +105,7 @@ class ReplySurvey:
         if name not in self._written_types:
             for index in interruptible(range(self._surveyed, len(self._history))):
                 self._written_types.update(
-                    map(type_of, _written_values(self._history.operations[index], self.datatype))
+                    map(type_of, _list_written_values(self._history.operations[index], self.datatype))
                 )
                 self._surveyed = index + 1
                 if name in self._written_types:
@@ -117,18 +117,18 @@ class ReplySurvey:
         """The history's written values, insertions and well-typed replies, used to judge mistyped replies."""
         evidence = _Evidence(well_typed=defaultdict(set))
         for operation in self._history:
-            for value in _written_values(operation, self.datatype):
+            for value in _list_written_values(operation, self.datatype):
                 evidence.written.setdefault(_as_string(value), value)
                 if self.datatype == "set":
                     evidence.added.add((operation.key, value))
-            for is_insertion in _insertion_flags(operation, self.datatype):
+            for is_insertion in _list_insertion_flags(operation, self.datatype):
                 if not is_insertion:
                     evidence.shrinking_keys.add(operation.key)
                 elif operation.status == "ok":
                     first = evidence.first_insertion.get(operation.key, NEVER)
                     evidence.first_insertion[operation.key] = min(first, operation.return_rank)
             evidence.has_match |= _comparison_result(operation) is True
-            for field, values in _typed_fields(operation, self.datatype):
+            for field, values in _list_typed_fields(operation, self.datatype):
                 if well_typed := [value for value in values if self._shows_type(field, value)]:
                     evidence.well_typed[field].update(well_typed)
                     first = evidence.first_return.get((field, operation.key), NEVER)
@@ -147,20 +147,20 @@ class ReplyTypes:
 
     def __init__(self, survey: ReplySurvey, model: Model) -> None:
         self._survey, self._model = survey, model
-        self._initial = frozenset(_initial_values(model, survey.datatype))
+        self._initial = frozenset(_list_initial_values(model, survey.datatype))
         self._initial_types = set(map(type_of, self._initial))
 
     def find_mistyped(self, operations: Iterable[Operation]) -> Iterator[MistypedReply]:
         """Yield one mistyped value of each operation that has any."""
         for operation in operations:
-            if (wrong := next(self._wrong_values(operation), None)) and self._model.is_relevant(operation):
+            if (wrong := next(self._find_wrong_values(operation), None)) and self._model.is_relevant(operation):
                 field, value = wrong
                 problem = self._describe_problem(field, value)
                 yield MistypedReply(operation, value, problem, self._is_corrupt(operation, field, value))
 
-    def _wrong_values(self, operation: Operation) -> Iterator[tuple[Field, object]]:
+    def _find_wrong_values(self, operation: Operation) -> Iterator[tuple[Field, object]]:
         """Yield (field, value) for each value in the operation's reply that has the wrong type."""
-        for field, values in _typed_fields(operation, self._survey.datatype):
+        for field, values in _list_typed_fields(operation, self._survey.datatype):
             yield from ((field, value) for value in values if self._is_wrong(field, value))
 
     def _is_wrong(self, field: Field, value: object) -> bool:
@@ -252,7 +252,10 @@ class ReplyTypes:
         return History(operations, history.source, note=history.note)
 
     def _discard_reply(self, operation: Operation) -> Operation:
-        """Return the operation with its mistyped reply, or the mistyped parts of it, removed."""
+        """Return the operation with its mistyped reply, or the mistyped parts of it, removed.
+
+        If nothing of the reply can be kept, as for the read of a register, the operation becomes indeterminate.
+        """
         datatype, result = self._survey.datatype, operation.result
         if operation.f == "cas":
             return replace(operation, actual=UNSET, error=None)
@@ -273,7 +276,7 @@ class ReplyTypes:
 
     def _is_well_typed_step(self, operation: Operation, step: object) -> bool:
         """Return whether one step of a transaction has the right types."""
-        return not any(self._wrong_values(replace(operation, value=(step,), result=(step,))))
+        return not any(self._find_wrong_values(replace(operation, value=(step,), result=(step,))))
 
 
 def type_of(value: object) -> str:
@@ -309,7 +312,7 @@ def _comparison_result(operation: Operation) -> bool | None:
     return None
 
 
-def _initial_values(model: Model, datatype: str) -> Iterable[object]:
+def _list_initial_values(model: Model, datatype: str) -> Iterable[object]:
     """Return the values in the initial state."""
     state = model.initial
     if "get" in model.operations:
@@ -326,7 +329,7 @@ def _initial_values(model: Model, datatype: str) -> Iterable[object]:
     return dict(state).values() if datatype in ("multi-register", RW_REGISTER) else state
 
 
-def _typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, Iterable[object]]]:
+def _list_typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, Iterable[object]]]:
     """Yield the parts of a reply that have a type, and the values in each."""
     f, result = operation.f, operation.result
     if operation.status != "ok":
@@ -338,7 +341,7 @@ def _typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, 
     if _has_no_steps(operation, datatype):
         yield Field(f, (LIST,)), (result,)
     elif datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
-        values = _step_values(operation, datatype, writes=False)
+        values = _list_step_values(operation, datatype, writes=False)
         if datatype == LIST_APPEND:
             yield Field(f, (LIST, NULL)), values
             values = [element for value in values if isinstance(value, tuple) for element in value]
@@ -352,11 +355,11 @@ def _typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, 
         yield Field(f), (result,)
 
 
-def _written_values(operation: Operation, datatype: str) -> list[object]:
+def _list_written_values(operation: Operation, datatype: str) -> list[object]:
     """Return the values that an operation writes, or tries to write."""
     values: Iterable[object] = ()
     if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
-        values = _step_values(operation, datatype, writes=True)
+        values = _list_step_values(operation, datatype, writes=True)
     elif operation.f == "cas" and isinstance(operation.value, tuple):
         values = operation.value[1:2]
     elif operation.f in UPDATES:
@@ -370,7 +373,7 @@ def _has_no_steps(operation: Operation, datatype: str) -> bool:
     return is_answered and not isinstance(operation.result, tuple | None)
 
 
-def _insertion_flags(operation: Operation, datatype: str) -> list[bool]:
+def _list_insertion_flags(operation: Operation, datatype: str) -> list[bool]:
     """Return, for each change that an update may have made, whether it inserts something rather than removes it."""
     if operation.status == "fail":
         return []
@@ -379,11 +382,11 @@ def _insertion_flags(operation: Operation, datatype: str) -> list[bool]:
     if datatype == "set" and operation.f in ("add", "remove"):
         return [operation.f == "add"]
     if datatype == "multi-register":
-        return [value is not None for value in _step_values(operation, datatype, writes=True)]
+        return [value is not None for value in _list_step_values(operation, datatype, writes=True)]
     return []
 
 
-def _step_values(operation: Operation, datatype: str, writes: bool) -> list[object]:
+def _list_step_values(operation: Operation, datatype: str, writes: bool) -> list[object]:
     """Return the values that a transaction wrote or read; none if it is malformed, which its model reports."""
     with suppress(ModelError):
         if datatype == "multi-register":

@@ -40,14 +40,14 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     operations = operations if isinstance(operations, History) else list(operations)
     if has_appends(op.value or op.result for op in islice(operations, TRANSACTION_SAMPLE_SIZE)):
         return LIST_APPEND
-    ops, examples = _representatives(operations)
+    ops, examples = _choose_representatives(operations)
     names = {op.f for op in examples}
     if not names:
         return "register"
     known = [
         (model, fits)
         for model, (model_names, fits) in CANDIDATES.items()
-        if names <= model_names | _delete_aliases(model, names)
+        if names <= model_names | _get_aliases_of_delete(model, names)
     ]
     listed = _format_names(names)
     if not known:
@@ -82,18 +82,18 @@ def _suggest_closest_model(names: set[str]) -> str:
     model = max(CANDIDATES, key=lambda model: len(names & CANDIDATES[model][0]))
     if not names & CANDIDATES[model][0]:
         return ""
-    model_names = CANDIDATES[model][0] | (_delete_aliases(model, names) & names)
+    model_names = CANDIDATES[model][0] | (_get_aliases_of_delete(model, names) & names)
     return f". If it is a {model} ({_format_names(model_names)}), rename or omit {_format_names(names - model_names)}"
 
 
-def _delete_aliases(model: str, names: set[str]) -> frozenset[str]:
+def _get_aliases_of_delete(model: str, names: set[str]) -> frozenset[str]:
     """Return the aliases of `delete` in the model. In a history without writes, `remove` means set removal."""
     if model not in ("register", "kv"):
         return frozenset()
     return DELETES if names & {"write", "cas", "put", "get"} else DELETES - {"remove"}
 
 
-def _representatives(operations: History | Iterable[Operation]) -> tuple[Operations, Operations]:
+def _choose_representatives(operations: History | Iterable[Operation]) -> tuple[Operations, Operations]:
     """Return two lists of operations: one for inspecting values, and one for inspecting names and versions.
 
     The first has one operation per equivalence class if the classes are already computed, and otherwise all operations.
@@ -199,15 +199,15 @@ def _has_owners(ops: Operations) -> bool:
 
 def _may_have_tokens(ops: Operations) -> bool:
     """Return whether any `acquire` returned a fencing token, or a number that may be one."""
-    return bool(_token_candidates(ops))
+    return bool(_find_token_candidates(ops))
 
 
 def _has_definite_tokens(ops: Operations) -> bool:
     """Return whether `acquire` certainly returns fencing tokens. 0 and 1 alone may also be counts of changed rows."""
-    return not _token_candidates(ops) <= {0, 1}
+    return not _find_token_candidates(ops) <= {0, 1}
 
 
-def _token_candidates(ops: Operations) -> set[int | None]:
+def _find_token_candidates(ops: Operations) -> set[int | None]:
     """Return the numbers that successful `acquire` operations returned."""
     return {parse_token(op.result) for op in _successful(ops, "acquire") if op.result != op.value} - {None}
 

@@ -26,9 +26,9 @@ def kv(initial: object = None) -> Model:
         operations=GETS | PUTS | APPENDS,
         reads=GETS,
         overwrites=PUTS,
-        normalizer=_unseen_normalizer,
+        normalizer=_make_unseen_normalizer,
         appends=APPENDS if isinstance(start, str) else frozenset(),
-        satisfiable=_string_satisfiable(start),
+        satisfiable=_make_string_satisfiable(start),
         find_anomaly=stale_read_finder(lambda op: _cell_access(None, op), lambda _: start, PUTS),
         relaxed=Model("loose-kv", (start, False), _relaxed_kv_step, reads=GETS),
     )
@@ -49,9 +49,9 @@ def kv_unsplit(initial: object = None) -> Model:
         operations=GETS | PUTS | APPENDS,
         reads=GETS,
         per_key=False,
-        normalizer=_unseen_normalizer_by_key,
+        normalizer=_make_unseen_normalizer_by_key,
         footprint=attrgetter("key"),
-        satisfiable=_string_satisfiable(start),
+        satisfiable=_make_string_satisfiable(start),
         projections=Projections(
             names=lambda op: (op.key,),
             model=lambda _: kv(start),
@@ -66,7 +66,7 @@ def _initial_string(name: str, initial: object) -> State:
     return "" if initial is None else freeze_initial(name, initial)
 
 
-def _unseen_normalizer(operations: Iterable[Operation]) -> Callable[[State], State]:
+def _make_unseen_normalizer(operations: Iterable[Operation]) -> Callable[[State], State]:
     """Return a normalizer that maps to UNSEEN every string that is not a prefix of the result of some `get`.
 
     No operation can distinguish two such strings before the next `put`, regardless of what is appended.
@@ -85,12 +85,12 @@ def _unseen_normalizer(operations: Iterable[Operation]) -> Callable[[State], Sta
     return normalize
 
 
-def _unseen_normalizer_by_key(operations: Iterable[Operation]) -> Callable[[State], State]:
-    """Return a normalizer that applies `_unseen_normalizer` to each key of a `kv_unsplit` state."""
+def _make_unseen_normalizer_by_key(operations: Iterable[Operation]) -> Callable[[State], State]:
+    """Return a normalizer that applies `_make_unseen_normalizer` to each key of a `kv_unsplit` state."""
     by_key: dict[object, list[Operation]] = {}
     for operation in operations:
         by_key.setdefault(operation.key, []).append(operation)
-    normalizers = {key: _unseen_normalizer(key_operations) for key, key_operations in by_key.items()}
+    normalizers = {key: _make_unseen_normalizer(key_operations) for key, key_operations in by_key.items()}
 
     def normalize(state: State) -> State:
         assert isinstance(state, frozenset)
@@ -114,7 +114,7 @@ def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tup
         strings_by_key[op.key][op.f].add(op.result if op.f == "get" else op.value)
     for key, strings in interruptible(strings_by_key.items()):
         bases, appended = {start, *strings["put"]}, strings["append"] - {""}
-        match_base, match_append = _substring_matcher(bases - {""}), _substring_matcher(appended)
+        match_base, match_append = _make_substring_matcher(bases - {""}), _make_substring_matcher(appended)
         for result, following in interruptible(pairwise([*sorted(strings["get"]), ""])):
             if following.startswith(result):
                 continue
@@ -125,7 +125,7 @@ def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tup
                     yield key, result[:end], value, result[:end] + value
 
 
-def _substring_matcher(pieces: set[str]) -> Callable[[str, int], set[str]]:
+def _make_substring_matcher(pieces: set[str]) -> Callable[[str, int], set[str]]:
     """Return a function that, given a string and an offset, returns the `pieces` that occur at that offset."""
     head, sizes = min(map(len, pieces), default=0), defaultdict(set)
     for piece in pieces:
@@ -174,7 +174,7 @@ def _kv_unsplit_step(start: State, state: State, operation: Operation) -> State 
     return frozenset({**strings, operation.key: after}.items())
 
 
-def _string_satisfiable(initial: State) -> Callable[[Iterable[Operation]], Predicate]:
+def _make_string_satisfiable(initial: State) -> Callable[[Iterable[Operation]], Predicate]:
     """Return `satisfiable` for strings.
 
     A `get` must return the initial string, a string that was put, or a string that ends with an appended value.

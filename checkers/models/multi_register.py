@@ -72,7 +72,7 @@ def multi_register(initial: object = None) -> Model:
         operations=frozenset({"read", "write", "txn"}),
         reads=frozenset({"read"}),
         satisfiable=_make_satisfiable(start),
-        projections=_register_projections(start),
+        projections=_make_register_projections(start),
         find_anomaly=stale_read_finder(_cell_access, dict(start).get, frozenset({"write", "txn"}), projected=True),
     )
 
@@ -190,7 +190,7 @@ def _make_satisfiable(initial: frozenset[tuple[State, State]]) -> Callable[[Iter
         }
 
         def is_possible(operation: Operation) -> bool:
-            for name, (before, _) in _effects(operation).items():
+            for name, (before, _) in _compute_effects(operation).items():
                 if before is CONTRADICTION or not (
                     before is UNSET or (name, before) in written or initial_values.get(name) == before
                 ):
@@ -202,7 +202,7 @@ def _make_satisfiable(initial: frozenset[tuple[State, State]]) -> Callable[[Iter
     return satisfiable
 
 
-def _register_projections(initial: frozenset[tuple[State, State]]) -> Projections:
+def _make_register_projections(initial: frozenset[tuple[State, State]]) -> Projections:
     """Return the projections: each register is a cas register."""
     initial_values = dict(initial)
     cache: dict[int, tuple[Operation, Effects]] = {}  # by call rank; a wide operation is projected once per register
@@ -211,7 +211,7 @@ def _register_projections(initial: frozenset[tuple[State, State]]) -> Projection
         cached = cache.get(operation.call_rank)
         if cached is not None and cached[0] is operation:
             return cached[1]
-        effects = _effects(operation)
+        effects = _compute_effects(operation)
         if len(effects) >= MIN_CACHED_REGISTERS:
             cache[operation.call_rank] = operation, effects
         return effects
@@ -227,10 +227,12 @@ def _register_projections(initial: frozenset[tuple[State, State]]) -> Projection
             return replace(operation, f="write", value=after, result=after)
         return replace(operation, f="cas", value=(before, after), result=(before, after))
 
-    return Projections(names=_effects, model=lambda name: cas_register(initial_values.get(name)), project=project)
+    return Projections(
+        names=_compute_effects, model=lambda name: cas_register(initial_values.get(name)), project=project
+    )
 
 
-def _effects(operation: Operation) -> Effects:
+def _compute_effects(operation: Operation) -> Effects:
     """Return, for each register, the value that the operation observed and the value that it wrote, or UNSET."""
     effects: Effects = {}
     for writes, name, value in _micro_ops_or_empty(operation):
@@ -248,7 +250,7 @@ def _cell_access(operation: Operation) -> tuple[list[Update], list[Observation]]
     """Return what the operation wrote to each register, and what it observed there if it returned."""
     if operation.status == "fail":
         return [], []
-    effects = _effects(operation)
+    effects = _compute_effects(operation)
     updates = [
         Update(name, after, operation) for name, (_, after) in effects.items() if not isinstance(after, UnsetType)
     ]

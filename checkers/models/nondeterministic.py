@@ -25,7 +25,7 @@ def nondeterministic(
     Its state is the set of all states that it may be in (the subset construction), so that every engine can check it. A
     read can therefore change the state, by ruling some out. An unfinished operation in `reads` constrains nothing.
     """
-    start = _initial_states(name, initial)
+    start = _validate_initial_states(name, initial)
     return Model(
         name,
         start,
@@ -51,11 +51,11 @@ class SubsetStep:
         after = frozenset(
             _wrap_state(successor)
             for state in states
-            for successor in self._successors(_unwrap_state(state), operation)
+            for successor in self._compute_successors(_unwrap_state(state), operation)
         )
         return after or ILLEGAL
 
-    def _successors(self, state: State, operation: Operation) -> Iterable[State]:
+    def _compute_successors(self, state: State, operation: Operation) -> Iterable[State]:
         """Call the user's `steps` and validate the states that it returns. Raises MisuseError."""
         returned: object = self.steps(state, operation)
         if isinstance(returned, str | bytes | dict) or not isinstance(returned, Iterable) or isinstance(returned, type):
@@ -109,7 +109,7 @@ def _unwrap_state(state: State) -> State:
     return state.state if isinstance(state, _TypedState) else state
 
 
-def _initial_states(name: str, initial: object) -> frozenset[State]:
+def _validate_initial_states(name: str, initial: object) -> frozenset[State]:
     """Return the states that a model may begin in. Raises ModelError if they are malformed."""
     prefix = f"model {name}: `initial` must list every state that the model may begin in"
     if isinstance(initial, str | bytes | dict) or not isinstance(initial, Iterable):

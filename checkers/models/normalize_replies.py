@@ -142,7 +142,7 @@ def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list
         if op.status == "ok":
             replies.setdefault(op.f, set()).add(op.result)
     writes_booleans = any(_has_boolean(op.value) for op in interruptible(updates))
-    refusals = {f: _refusal_replies(f, results, writes_booleans, model) for f, results in replies.items()}
+    refusals = {f: _find_refusal_replies(f, results, writes_booleans, model) for f, results in replies.items()}
     return [
         replace(op, status="fail", error="mismatch" if op.f == "cas" else "refused")
         if op.status == "ok" and op.f in refusals and op.result in refusals[op.f]
@@ -151,14 +151,16 @@ def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list
     ]
 
 
-def _refusal_replies(f: str, replies: Collection[object], writes_booleans: bool, model: Model) -> frozenset[object]:
+def _find_refusal_replies(
+    f: str, replies: Collection[object], writes_booleans: bool, model: Model
+) -> frozenset[object]:
     """Return the replies to operation `f` that mean that it had no effect."""
     refusals: list[object] = [] if writes_booleans else [FALSE]
     if f in CONDITIONAL and TRUE in replies:
         refusals.append(None)
     numbers = {reply for reply in replies if type(reply) is int}
     affirmed = TRUE in replies or 1 in numbers
-    # where 0 and 1 are tokens
+    # A fenced lock is excluded, since there 0 and 1 are tokens.
     if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":
         refusals.append(0)
     return frozenset(refusals)

@@ -50,7 +50,7 @@ def _make_model(
         datatype=name,
         operations=frozenset({insert, remove}),
         satisfiable=collection_satisfiable(start),
-        values_of=_queue_values_of(start),
+        values_of=_make_values_of(start),
     )
 
 
@@ -143,10 +143,10 @@ def _unordered_step(state: tuple[Bag, int], operation: Operation) -> State | Ill
     if pending_removals:
         return ILLEGAL
     if operation.f == "enqueue":
-        return bag | {(require_not_null(operation.value), _multiplicity(bag, operation.value))}, 0
+        return bag | {(require_not_null(operation.value), _count_copies(bag, operation.value))}, 0
     if operation.result is None:
         return ILLEGAL if bag else state
-    count = _multiplicity(bag, operation.result)
+    count = _count_copies(bag, operation.result)
     return (bag - {(operation.result, count - 1)}, 0) if count else ILLEGAL
 
 
@@ -157,7 +157,7 @@ def require_not_null(value: State) -> State:
     return value
 
 
-def _multiplicity(bag: Bag, value: State) -> int:
+def _count_copies(bag: Bag, value: State) -> int:
     """Return how many copies of `value` the bag holds."""
     count = 0
     while (value, count) in bag:
@@ -165,7 +165,7 @@ def _multiplicity(bag: Bag, value: State) -> int:
     return count
 
 
-def _queue_values_of(initial: State) -> Callable[[Operation], tuple[State, ...] | None]:
+def _make_values_of(initial: State) -> Callable[[Operation], tuple[State, ...] | None]:
     """Return `values_of` for queues and stacks: the value that an operation inserted or removed.
 
     Deleting all operations on one value does not change the results of the others, since the remaining values keep

@@ -93,7 +93,7 @@ def versioned_register(initial: object = None) -> Model:
         reads=READS,
         observes=saw_mismatch,
         versioned=True,
-        normalizer=_version_normalizer,
+        normalizer=_make_version_normalizer,
         with_gaps=Model(
             "gapped-versioned-register",
             start,
@@ -161,7 +161,7 @@ def values_by_version(operations: Iterable[Operation]) -> dict[int, State]:
     return values
 
 
-def _version_normalizer(operations: Iterable[Operation]) -> Callable[[State], State | Illegal]:
+def _make_version_normalizer(operations: Iterable[Operation]) -> Callable[[State], State | Illegal]:
     """Return a normalizer that rejects a state if a reply reported another value for the same version."""
     value_of = values_by_version(operations)
 

@@ -134,7 +134,7 @@ def _find_lost(
     changes: Sequence[Operation], reads: Sequence[Operation], initial: frozenset[Hashable]
 ) -> Anomaly | None:
     """Find the first read that lacks an element that was certainly present."""
-    spans = _presence_intervals(changes, initial)
+    spans = _find_presence_intervals(changes, initial)
     boundaries = sorted([(span.start, 1, index) for index, span in interruptible(enumerate(spans))])
     boundaries += [(span.end, 0, index) for index, span in interruptible(enumerate(spans)) if span.end < NEVER]
     boundaries.sort()
@@ -155,11 +155,11 @@ def _find_lost(
             key=lambda span: span.start,
         )
         if lost:
-            return _lost_anomaly(read, lost, len(present))
+            return _build_lost_anomaly(read, lost, len(present))
     return None
 
 
-def _lost_anomaly(read: Operation, lost: Sequence[_Presence], count: int) -> Anomaly:
+def _build_lost_anomaly(read: Operation, lost: Sequence[_Presence], count: int) -> Anomaly:
     """Return the anomaly for a read that lacks the `lost` elements, out of `count` that were certainly present."""
     first = lost[0]
     also = ""
@@ -173,7 +173,7 @@ def _lost_anomaly(read: Operation, lost: Sequence[_Presence], count: int) -> Ano
     return Anomaly((first.add, read), read, add_label(sentence, AnomalyName.LOST_ELEMENT), (first.element,))
 
 
-def _presence_intervals(changes: Iterable[Operation], initial: frozenset[Hashable]) -> list[_Presence]:
+def _find_presence_intervals(changes: Iterable[Operation], initial: frozenset[Hashable]) -> list[_Presence]:
     """Return when each element is certainly present: initially, and after each add that overlaps with no remove."""
     adds: dict[Hashable, list[Operation]] = {}
     removes: dict[Hashable, list[Operation]] = {}
@@ -248,17 +248,19 @@ def find_order_anomaly(operations: Sequence[Operation]) -> Anomaly | None:
     adds, reads = split
     for first, second in interruptible(pairwise(reads)):
         if not first.members <= second.members:
-            return _disagreement_anomaly(first, second, adds)
+            return _build_disagreement_anomaly(first, second, adds)
     members_by_call = {read.operation.call_rank: read.members for read in interruptible(reads)}
     latest: Operation | None = None  # the operation with the latest call so far
     last_read: Operation | None = None
     for op in interruptible(order_by_reads(operations) or ()):
         if latest is not None and op.return_rank < latest.call_rank:
             if op.f == latest.f == "read":
-                return _vanished_anomaly(
+                return _build_vanished_anomaly(
                     op, latest, _earliest_add(members_by_call[op.call_rank] - members_by_call[latest.call_rank], adds)
                 )
-            return _overtaken_anomaly(op, latest, last_read) if op.f == latest.f and last_read is not None else None
+            return (
+                _build_overtaken_anomaly(op, latest, last_read) if op.f == latest.f and last_read is not None else None
+            )
         latest = op if latest is None or op.call_rank > latest.call_rank else latest
         last_read = op if op.f == "read" else last_read
     return None
@@ -269,7 +271,7 @@ def _earliest_add(candidates: frozenset[Hashable], adds: Mapping[Hashable, Opera
     return min((adds[element] for element in candidates & adds.keys()), key=_call_rank, default=None)
 
 
-def _disagreement_anomaly(first: _Read, second: _Read, adds: Mapping[Hashable, Operation]) -> Anomaly | None:
+def _build_disagreement_anomaly(first: _Read, second: _Read, adds: Mapping[Hashable, Operation]) -> Anomaly | None:
     """Return the contradiction between two reads that each lack an element of the other."""
     op, other = _earliest_add(first.members - second.members, adds), _earliest_add(second.members - first.members, adds)
     if op is None or other is None:
@@ -279,7 +281,7 @@ def _disagreement_anomaly(first: _Read, second: _Read, adds: Mapping[Hashable, O
     return _make_anomaly((op, other, first.operation, second.operation), sentence, _element_pair(op, other))
 
 
-def _vanished_anomaly(earlier: Operation, later: Operation, add: Operation | None) -> Anomaly | None:
+def _build_vanished_anomaly(earlier: Operation, later: Operation, add: Operation | None) -> Anomaly | None:
     """Return the contradiction between a read that found an element and a later one that did not."""
     if add is None:
         return None
@@ -288,7 +290,7 @@ def _vanished_anomaly(earlier: Operation, later: Operation, add: Operation | Non
     return _make_anomaly((add, earlier, later), sentence, add.value)
 
 
-def _overtaken_anomaly(earlier: Operation, later: Operation, read: Operation) -> Anomaly:
+def _build_overtaken_anomaly(earlier: Operation, later: Operation, read: Operation) -> Anomaly:
     """Return the contradiction between a read that found only the later of two elements, and their adds."""
     sentence = (
         f", but process {read.process} found {format_value(later.value)} without {format_value(earlier.value)}, "

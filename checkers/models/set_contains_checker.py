@@ -126,14 +126,14 @@ def find_membership_anomaly(operations: Sequence[Operation], initial: frozenset[
     """Return the earliest contradiction among the operations on a unique element."""
     by_element = _group_by_element(operations, initial).items()
     anomalies = [
-        _element_anomaly(name, element)
+        _build_element_anomaly(name, element)
         for name, element in interruptible(by_element)
         if element.is_unique and element.linearization_points() is None
     ]
     return min(anomalies, key=lambda anomaly: anomaly.blocked.return_rank, default=None)
 
 
-def _element_anomaly(name: Hashable, element: _ElementHistory) -> Anomaly:
+def _build_element_anomaly(name: Hashable, element: _ElementHistory) -> Anomaly:
     """Return an anomaly with the operations that determine the element's intervals, and a miss inside each."""
     hits = [min(element.hits, key=_return_rank), max(element.hits, key=_call_rank)] if element.hits else []
     if hits and not element.is_initial and all(hits[0].return_rank < op.call_rank for op in element.adds):

@@ -24,7 +24,7 @@ def set_model(initial: object = None) -> Model:
         reads=READS,
         satisfiable=collection_satisfiable(start),
         likely_order=lambda operations: order_by_reads(operations) or order_by_elements(operations, start),
-        projections=_element_projections(start),
+        projections=_make_element_projections(start),
         find_anomaly=set_anomaly_finder(start),
     )
 
@@ -46,7 +46,7 @@ def is_legal_read(read: Operation, members: Set[State]) -> bool:
     return as_elements(read.result) == members and find_duplicate(read.result) is None
 
 
-def _element_projections(initial: State) -> Projections:
+def _make_element_projections(initial: State) -> Projections:
     """Return the projections of a set.
 
     Each element projects to a register that holds 1 while the element is in the set. Each pair of elements projects to

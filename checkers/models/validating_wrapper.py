@@ -422,7 +422,7 @@ def _wrap_exception(model: Model, operation: Operation, error: Exception) -> Mod
 
 
 def is_built_in(function: object) -> bool:
-    """Return whether a function belongs to this package and calls nothing that a user wrote."""
+    """Return whether a function belongs to `checkers.models` and calls nothing that a user wrote."""
     return str(getattr(function, "__module__", "")).startswith(PACKAGE) and not getattr(
         function, "calls_user_code", False
     )

@@ -38,7 +38,7 @@ class Elections:
             self.record_vote(node, record.vote_term, record.candidate, record)
 
     def record_vote(self, node: NodeState, term: int, candidate: str, record: Record) -> None:
-        """Check that the node has not voted for another candidate in this term, even before a restart."""
+        """Record a durable vote. Check that the node voted for nobody else in the term, even before a restart."""
         earlier, place = self._votes.setdefault(term, {}).setdefault(node.name, (candidate, record.place))
         if earlier != candidate:
             facts = {"node": node.name, "earlier": earlier, "candidate": candidate, "term": term}
@@ -47,7 +47,10 @@ class Elections:
             node.durable_vote = term, candidate, record.place
 
     def on_become_leader(self, node: NodeState, record: Record) -> None:
-        """Check that the term has no other leader, and that this one has a majority and all committed entries."""
+        """Record an election. Check that it is the term's only one, with a majority and all committed entries.
+
+        Without a shared clock, the majority is left to `finish`.
+        """
         term = record.term
         if record.config is not None:
             node.config, node.outgoing = record.config, record.outgoing

@@ -87,7 +87,10 @@ class Rules:
                 self._record_commit(replace(record, index=record.commit, entry_term=term))
 
     def _on_boot(self, node: NodeState, record: Record) -> NodeState:
-        """Handle a boot record and return the node's state. Check that a restarted node kept its durable state."""
+        """Handle a boot record and return the node's state. Check that a restarted node kept its durable state.
+
+        Raises TraceError for a record of any other kind, which `observe` passes here only after a gap in the trace.
+        """
         if record.kind != "boot":
             raise TraceError(
                 f"the trace of {node.name} lacks records after line {node.place // len(self._cluster.nodes)}"

@@ -32,7 +32,7 @@ class Membership:
     def check_voters(self, node: NodeState, record: Record) -> None:
         """Check that the record names the voters that the node's log has at its index."""
         voters = record.config, record.outgoing
-        if (expected := self._configuration_at(node, record.index)) not in (None, voters):
+        if (expected := self._find_configuration_at(node, record.index)) not in (None, voters):
             facts = {
                 "node": node.name,
                 "entry": record.index,
@@ -59,7 +59,7 @@ class Membership:
             }
             self._cluster.report(Finding.MAJORITIES_APART, (node.place, record.place), **facts)
 
-    def _configuration_at(self, node: NodeState, index: int) -> Voters | None:
+    def _find_configuration_at(self, node: NodeState, index: int) -> Voters | None:
         """Return the configuration that the node's log has up to `index`; None if unknown.
 
         Without a common clock, the leader that chose it may not have been read yet.

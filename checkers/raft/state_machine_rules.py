@@ -29,7 +29,10 @@ class StateMachines:
         self._commits: list[Record] = []
 
     def apply(self, node: NodeState, record: Record) -> None:
-        """Check that the applied entry is committed, and follows the one applied before it."""
+        """Check that the applied entry is committed, and follows the one applied before it.
+
+        It must also agree with what other nodes applied at that index, and must not have been refused to its client.
+        """
         index = record.index
         if index != node.applied + 1 or index > record.commit:
             facts = {"node": node.name, "entry": index, "applied": node.applied, "committed": record.commit}
@@ -80,7 +83,10 @@ class StateMachines:
         node.last, node.last_term, node.durable_index = index, term, min(node.durable_index, index)
 
     def reply(self, node: NodeState, record: Record) -> None:
-        """Check that a reply, which covers the commands up to `record.index`, was sent only after they were applied."""
+        """Check that a reply, which covers the commands up to `record.index`, was sent only after they were applied.
+
+        The entry must be the one that was applied at that index, and a retried command must keep its outcome.
+        """
         index, applied = record.index, self._applied.at(record.index)[0]
         if index > node.applied:
             places = (self._replication.place(index), record.place)
@@ -129,7 +135,7 @@ class StateMachines:
                 self._cluster.report(Finding.READ_BEFORE_APPLYING, (commit.place, record.place), **facts)
 
     def record_commit(self, record: Record) -> None:
-        """Record a commit index that is the highest of its term so far."""
+        """Remember the commit and its time for checking reads, if its index is the highest of any term so far."""
         if not self._commits or record.index > self._commits[-1].index:
             self._commit_times.append(record.time_ns)
             self._commits.append(record)

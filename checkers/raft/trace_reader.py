@@ -105,12 +105,12 @@ class Traces:
             return self._decode_line(file.read().split(b"\n")[-2]).time_ns
 
     def where(self, place: int) -> tuple[str, int]:
-        """Return the node and the line of a record."""
+        """Return the node and the line number of a record."""
         line, number = divmod(place, len(self.nodes))
         return self.nodes[number], line
 
     def text(self, place: int) -> str:
-        """Return the line of a record. O(file)."""
+        """Return the text of a record's line. O(file)."""
         line, number = divmod(place, len(self.nodes))
         with self._files[number].open("rb") as file:
             return (

@@ -17,7 +17,7 @@ from splitbrain.checkers.transactions.kernels.dependencies import NONE, READ, UN
 
 
 def require_budget(meter: Meter, size: int = 0) -> None:
-    """Raise BudgetExceededError if the time is up, or if `size` more bytes exceed the memory budget."""
+    """Charge `size` bytes to the meter. Raises BudgetExceededError if any part of the budget is spent."""
     if not (meter.spend(0, size) and meter.read_clock()):
         raise BudgetExceededError(meter.exhausted)
 
@@ -49,7 +49,7 @@ def scan_table(history: History, backend: Backend) -> Table | None:
 
 
 def build_table(history: History, are_lists: bool, backend: Backend, meter: Meter) -> Table:
-    """Build the table from decoded operations. Raises ModelError for a malformed transaction."""
+    """Build the table from decoded operations. Raises BudgetExceededError, or ModelError for a malformed one."""
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
     first_step, first_value = array("q", [0]), array("q", [0])
     processes, keys, numbers = Interner(), Interner(), Interner()

@@ -127,7 +127,7 @@ class VersionOrderSearch:
             position[self._snapshot_node(read)] <= position[self._commit_node(later)] for read in self._readers[earlier]
         )
 
-    def _implied_edges(self, pair: WriteOrder) -> Iterator[_Edge]:
+    def _list_implied_edges(self, pair: WriteOrder) -> Iterator[_Edge]:
         """Yield the edges that this order of two writes implies: ww between them, and rw from the first's readers."""
         (earlier, later), owner, key = pair, self._transaction, self._key[pair[0]]
         yield (
@@ -142,7 +142,7 @@ class VersionOrderSearch:
 
     def _find_conflict(self, pair: WriteOrder) -> _Reason | None:
         """Return the cycle that this order would close, if any."""
-        for source, target, link in self._implied_edges(pair):
+        for source, target, link in self._list_implied_edges(pair):
             trail = self._find_ancestors(source, target)
             if target in trail:
                 path: list[int | Link] = [link]
@@ -170,7 +170,7 @@ class VersionOrderSearch:
             node, via, target = certain.popleft() if certain else guessed.popleft()
             if node in trail or position[node] < min_position:
                 continue
-            trail[node], known, assumed = (via, target), self._edges_into(node), self._assumed[node]
+            trail[node], known, assumed = (via, target), self._find_edges_into(node), self._assumed[node]
             edges += len(known) + len(assumed)
             for source, edge in known.items():
                 (certain.appendleft if kind[edge] == FREE else certain.append)((source, edge, node))
@@ -180,7 +180,7 @@ class VersionOrderSearch:
         self._spend(1 + max(len(trail), edges // 8))  # a long transaction may have an edge from every other one
         return trail
 
-    def _edges_into(self, node: int) -> dict[int, int]:
+    def _find_edges_into(self, node: int) -> dict[int, int]:
         """Return one edge of the graph from each predecessor of the node.
 
         The barrier of a key that no transaction read as empty has no predecessor, so it lies on no cycle and is
@@ -201,7 +201,7 @@ class VersionOrderSearch:
         self._reasons[pair] = reason
         for guess in reason.guesses:
             self._guesses[guess].append(pair)
-        for source, target, link in self._implied_edges(pair):
+        for source, target, link in self._list_implied_edges(pair):
             if self._position[source] > self._position[target]:
                 self._move_ahead(source, target)
             self._assumed[target].setdefault(source, {})[link] = reason
@@ -212,7 +212,7 @@ class VersionOrderSearch:
         for pair in pairs:
             if pair in self._reasons and guess in self._reasons[pair].guesses:
                 del self._reasons[pair]
-                for source, target, link in self._implied_edges(pair):
+                for source, target, link in self._list_implied_edges(pair):
                     del self._assumed[target][source][link]
                     if not self._assumed[target][source]:
                         del self._assumed[target][source]

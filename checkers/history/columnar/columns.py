@@ -113,10 +113,10 @@ class Columns:
     def at(self, operations: Sequence[Operation], indexes: Sequence[int], events: "array[int]") -> "Columns":
         """Like `part`, but with the subset's events already computed. Unused kinds and keys are dropped."""
         keys, key = _renumber(self.key, indexes)
-        kinds = self._kinds_at(indexes) if self.has_kinds else None
+        kinds = self._select_kinds(indexes) if self.has_kinds else None
         return Columns(operations, [self.keys[number] for number in keys], key, events, kinds)
 
-    def _kinds_at(self, indexes: Sequence[int]) -> "Kinds":
+    def _select_kinds(self, indexes: Sequence[int]) -> "Kinds":
         """Return the kinds of only the operations at these indexes, renumbered from 0."""
         kinds, kind = _renumber(self.kind, indexes)
         return Kinds(
@@ -128,10 +128,10 @@ class Columns:
     def prefix(self, operations: Sequence[Operation], last: int) -> "Columns":
         """Return the columns of a prefix, given its operations and the code of its `last` event."""
         events, key = self.events[: self.events.index(last) + 1], self.key[: len(operations)]
-        kinds = self._kinds_of_prefix(operations, events) if self.has_kinds else None
+        kinds = self._compute_kinds_of_prefix(operations, events) if self.has_kinds else None
         return Columns(operations, self.keys, key, events, kinds)
 
-    def _kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
+    def _compute_kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
         """Return the kinds of a prefix's operations. Those pending at its end count as indeterminate."""
         numbers = {name: number for number, name in enumerate(interruptible(self.names))}
         kinds, kind = [*self.kinds], self.kind[: len(operations)]

@@ -165,18 +165,18 @@ class Recording:
         if self.key is None:
             if set(map(type, keys)) <= {NoneType}:
                 return
-            self._key_number(None, 0)
+            self._intern_key(None, 0)
             self.key = array("i", [0]) * before
         numbers = self.keys
         if PLAIN.issuperset(map(type, keys)):
             for key in dict.fromkeys(keys):
                 if key not in numbers:
-                    self._key_number(key, lines[0])
+                    self._intern_key(key, lines[0])
             self.key.extend(array("i", [numbers[key] for key in keys]))
         else:
-            self.key.extend([self._key_number(key, line) for key, line in zip(keys, lines, strict=True)])
+            self.key.extend([self._intern_key(key, line) for key, line in zip(keys, lines, strict=True)])
 
-    def _key_number(self, key: Key, line: int) -> int:
+    def _intern_key(self, key: Key, line: int) -> int:
         """Return the number of a key, assigning the next one if it is new. Raises HistoryError for an invalid key."""
         try:
             frozen: Any = key if type(key) in PLAIN else self.table.freeze_value(key)

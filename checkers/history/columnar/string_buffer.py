@@ -38,7 +38,7 @@ class StringTable(NamedTuple):
         cls, operations: Sequence[Operation], reads: Container[str], is_relevant: Callable[[Operation], bool]
     ) -> "StringTable | None":
         """Build the table, or return None if a relevant operation has a non-string value. O(n)."""
-        shapes, shape, strings = _string_columns(operations, reads)
+        shapes, shape, strings = _extract_string_columns(operations, reads)
         relevant = [*map(is_relevant, shapes)]
         if not all(relevant):
             strings = [
@@ -66,7 +66,7 @@ class StringTable(NamedTuple):
         return cls(encode(joined), shapes, rows, kind)
 
 
-def _string_columns(
+def _extract_string_columns(
     operations: Sequence[Operation], reads: Container[str]
 ) -> tuple[Sequence[Operation], Sequence[int], list[Any]]:
     """Return one operation of each shape, and the shape and the string of each operation."""

@@ -100,7 +100,7 @@ def minimize(part: History, blocked: Operation, oracle: Oracle, first_write: Ope
 
 
 def minimize_freely(part: History, oracle: Oracle) -> Subhistory:
-    """Return a smallest rejected subhistory, for a model under which any operation may be deleted."""
+    """Delete operations until none can go or the budget runs out, for a model under which any may be deleted."""
     undecided = len(oracle.undecided_sizes)
     smallest = delta_debug(part, [[index] for index in range(len(part))], oracle)
     is_minimal = not oracle.is_out_of_budget and len(oracle.undecided_sizes) == undecided

@@ -1,7 +1,7 @@
 """Ways to choose the operations of a counterexample: from an engine's core, from the model's rules, or by deletion.
 
-Each strategy gets a history that is not linearizable, and `blocked`, the index of an operation whose return ends a
-failing prefix. It returns a candidate, which `find_and_confirm` then confirms, or None if it does not apply.
+Each strategy gets a history that is not linearizable. Most also get `blocked`, the index of an operation whose return
+ends a failing prefix. A strategy returns a candidate for `find_and_confirm` to confirm, or None if it does not apply.
 """
 
 import dataclasses

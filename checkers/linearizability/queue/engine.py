@@ -5,7 +5,8 @@
 - Values that were added more than once are omitted. A linearizable history stays linearizable without all operations on
   a value, so a contradiction among the others counts, but an order of the others proves nothing.
 - In stacks and priority queues, removals may compete for the indeterminate removals that unblock them. If the sweep
-  fails after such a conflict but succeeds on credit, it is repeated with the less urgent removal delayed.
+  fails after such a conflict but succeeds on credit (see `sweep_common.can_remove_leftovers`), it is repeated with the
+  less urgent removal delayed.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -65,11 +66,11 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
 
 
 class _PrefixSweeper:
-    """Sweeps over the first `end` events. All methods raise BudgetExceededError."""
+    """Sweeps over the first `end` events. Construction and the sweeps may raise BudgetExceededError."""
 
     def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter, backend: Backend) -> None:
         self._operations, self._end, self._meter, self._backend = history.operations, end, meter, backend
-        self._rows, self._discipline, new_array = rows, rows.discipline, self._new_array
+        self._rows, self._discipline, new_array = rows, rows.discipline, self._create_array
         self._arrays = k.Sweep(
             backend.filled(k.SCALAR_COUNT, 0), backend.view(history.columns.events), rows.role, rows.value,
             call=new_array(), ret=new_array(), previous=new_array(), not_before=new_array(), owed=new_array(),
@@ -101,7 +102,7 @@ class _PrefixSweeper:
             self._arrays.not_before[rival] = event
         return None
 
-    def _new_array(self, value: int = 0) -> Integers:
+    def _create_array(self, value: int = 0) -> Integers:
         """Return a backend array filled with `value`, with one element per operation and one extra."""
         return self._backend.filled(len(self._operations) + 1, value)
 
@@ -120,7 +121,7 @@ class _PrefixSweeper:
 
     def _sweep(self, *, on_credit: bool = False, leftovers: bool = True) -> int:
         """Sweep the prefix from the start, and return the removal that got stuck, or NONE."""
-        scalars, count, new_array = self._scalars, len(self._operations), self._new_array
+        scalars, count, new_array = self._scalars, len(self._operations), self._create_array
         self._arrays = self._arrays._replace(previous=new_array(k.NONE), owed=new_array())
         self._arrays.previous[count] = scalars[k.TOP] = count
         scalars[k.ON_CREDIT], scalars[k.NO_LEFTOVERS] = on_credit, not leftovers
@@ -135,18 +136,18 @@ class _PrefixSweeper:
 
     def _build_witness(self) -> Decision:
         """Return the positive decision whose order is the linearization that the last sweep built."""
-        order = self._new_array()
+        order = self._create_array()
         order = order[self._backend.compile_inline(k.write_order)(self._arrays, order) :]
         if self._discipline == k.FIFO:
             as_swept, order = order, self._backend.filled(len(order), 0)
             self._backend.compile_inline(queue_kernel.reorder_fifo_adds)(
-                self._arrays, self._departed, as_swept, self._new_array(), order
+                self._arrays, self._departed, as_swept, self._create_array(), order
             )
         return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=self._backend.to_words(order), rows=self._rows)
 
     def _reject_surplus_removal(self, removal: int) -> Decision:
         """Return the decision for a removal of a value that had not been added often enough."""
-        sweep, collected = self._arrays, self._new_array()
+        sweep, collected = self._arrays, self._create_array()
         self._run_kernel(k.collect_operations_on_value, sweep.ret[removal] + 1, sweep.value[removal], collected)
         core = self._read_list(collected)
         others = [self._operations[index] for index in core if sweep.role[index] == k.REMOVE and index != removal]
@@ -162,7 +163,7 @@ class _PrefixSweeper:
 
     def _find_blockers(self, stuck: int, *, leftovers: bool) -> Decision | None:
         """Return the decision whose core is the elements that blocked a removal, or None if they do not suffice."""
-        sweep, scalars, chosen, passed = self._arrays, self._scalars, self._new_array(), self._new_array()
+        sweep, scalars, chosen, passed = self._arrays, self._scalars, self._create_array(), self._create_array()
         deadline = sweep.ret[stuck]
         scalars[k.NO_LEFTOVERS], scalars[k.COVERED_UNTIL], scalars[k.BEST_UNTIL] = not leftovers, scalars[k.SINCE], 0
         self._run_kernel(k.choose_blockers, deadline, stuck, chosen, passed)

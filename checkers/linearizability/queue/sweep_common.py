@@ -151,7 +151,10 @@ def remove_leftover(sweep: Sweep) -> None:
 
 
 def is_stuck(sweep: Sweep, removal: int) -> bool:
-    """Return whether a returning removal is not linearized, or owes more indeterminate removals than exist."""
+    """Return whether a returning removal is not linearized, or owes more indeterminate removals than exist.
+
+    What it owes is added to USED first, so call this only once for each return.
+    """
     sweep.scalars[USED] += sweep.owed[removal]
     return bool(sweep.previous[removal] == NONE or sweep.scalars[USED] > sweep.scalars[CALLED])
 

@@ -11,7 +11,8 @@ NONE, INIT, MANY = -1, -2, -3
 NEVER = 1 << 62
 BEFORE_ALL = -1
 
-# Status codes. After a failure, `culprits` holds up to four operations that caused it.
+# Status codes. After a failure, `culprits` begins with the operations that caused it; after OVERLAP or NESTED, with the
+# two chains.
 OK, NOT_UNIQUE, NEVER_WRITTEN, CONSUMED_TWICE, CAS_CYCLE, CHAIN_ORDER, OVERLAP, NESTED = 0, 1, 2, 3, 4, 5, 6, 7
 
 
@@ -162,9 +163,9 @@ def check_backward_zones(
 ) -> int:  # fmt: skip
     """Return NESTED if a backward zone lies inside a forward zone. Otherwise store the sort keys of a witness.
 
-    `order` holds the backward chains by `latest`. With m for `earliest` and M for `latest`, the keys are (m, 0) for a
-    forward chain, (m of the forward chain, 1 + M) for a backward chain that comes right after a forward one, and (M, 0)
-    for all others.
+    `order` holds the backward chains by `latest`. With m for `earliest` and M for `latest`, the keys are (2m, 0) for a
+    forward chain, (2m of the forward chain, 1 + M) for a backward chain that comes right after a forward one, and
+    (2M + 1, 0) for all others.
     """
     index = -1
     for chain in forwards:

@@ -81,7 +81,7 @@ class Layout:
         scalars.pass_begun, scalars.saves_writes = 0, int(saves_writes)
 
     def run(self, max_steps: int) -> int:
-        """Run for at most that many steps, and return why the search stopped."""
+        """Run for about that many steps at most, and return why the search stopped."""
         source = self.states_source
         self.scalars.step_limit = self.scalars.steps + max_steps
         return self._memory.run(source.words, source.rows, source.shape_flags, source.blob)

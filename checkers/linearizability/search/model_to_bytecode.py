@@ -282,7 +282,11 @@ def _encode_queue(
 
 
 def _encode_unordered_queue(initial: tuple[Bag, int], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode how many elements are leaving, how many are staying, and a count for each value."""
+    """Encode an unordered queue as two totals, then a count for each value.
+
+    The totals are the indeterminate dequeues of the current run (see `models.queues._unordered_step`), and the elements
+    that remain after them.
+    """
     leaving, staying, counts = 0, 1, Counter(value for value, _ in initial[0])
     values = dict.fromkeys([*counts, *(require_not_null(op.value) for op in kinds if op.f in INSERTIONS)])
     if len(values) > MAX_VECTOR_WORDS:

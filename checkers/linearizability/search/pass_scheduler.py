@@ -292,7 +292,10 @@ class FrontierSearch:
         return Decision(answer, self.name, states=states, progress=progress)
 
     def _compute_transitions(self, kind: int, state: int, meter: Meter) -> bool:
-        """Compute the missing transition and, while states are few, those of all pending operations."""
+        """Compute the missing transition and, while states are few, those of all pending operations.
+
+        Returns whether any budget is left after charging for the new states and cells.
+        """
         source = self.states_source
         assert isinstance(source, StateTable), "a trie has all transitions"
         before, states = len(source.table), len(source.states)

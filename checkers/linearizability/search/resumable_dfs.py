@@ -65,7 +65,7 @@ class DepthFirstSearch:
                     arrays,
                     self._seen.words,
                     operation,
-                    self._next_state(arrays.kind[operation], arrays.state[arrays.scalars[k.DEPTH]]),
+                    self._compute_next_state(arrays.kind[operation], arrays.state[arrays.scalars[k.DEPTH]]),
                 )
                 meter.spend()
         name = "compiled search" if self._vectors else NAME
@@ -87,7 +87,7 @@ class DepthFirstSearch:
             pool.grow()
         return not self.gave_up
 
-    def _next_state(self, kind: int, before: int) -> int:
+    def _compute_next_state(self, kind: int, before: int) -> int:
         """Return the number of the state that the model's step leads to."""
         state = self.model.step(self._states[before], self._kinds[kind])
         if self._normalize is not None and not isinstance(state, Illegal):

@@ -193,7 +193,10 @@ def begin_return(search: Search, operation: int) -> None:
 
 
 def expand_configuration(search: Search, config: int) -> int:
-    """Add a child configuration for every pending or indeterminate operation that can be linearized next."""
+    """Add a child configuration for every pending or indeterminate operation that can be linearized next.
+
+    Returns FINISHED, or the status with which `linearize_operation` asked for a transition or for capacity.
+    """
     scalars = search.scalars
     row, unobserved = config * scalars.mask_words, search.unobserved[config]
     for word in range(scalars.mask_words):

@@ -114,7 +114,7 @@ class Search:
     # of the model
     table: Integers  # the transition table or the pool of vectors; empty if states are strings
     trie: Trie
-    rows: Integers  # the strings of each kind, as in `history.columnar.strings`, or the bytecode
+    rows: Integers  # the strings of each kind, as in `history.columnar.string_buffer`, or the bytecode
     shape_flags: Integers  # flags of kinds, by the shape in their row
     blob: Integers  # the bytes of all strings
     # of each kind of operation
