@@ -49,7 +49,10 @@ def environment_variables(directory: Path) -> dict[str, str] | None:
 
 
 def find_obstacle(pid: int, directory: Path) -> str | None:
-    """Return why the clock of a running process cannot be shifted or the shift not be verified; None if both can."""
+    """Return why the clock of a running process cannot be shifted or the shift not be verified; None if both can.
+
+    The result is also None if the process cannot be inspected.
+    """
     if os.statvfs(directory).f_flag & os.ST_NOATIME:
         return f"{directory} is mounted with noatime, which hides whether the program reads the clock"
     try:
@@ -67,7 +70,10 @@ def find_obstacle(pid: int, directory: Path) -> str | None:
 
 
 def measure_shift(directory: Path, variables: Mapping[str, str]) -> ClockShift:
-    """Return the clock offset that a process with these variables has seen; none if FILE has not been read yet."""
+    """Return the clock offset that a process with these variables has seen.
+
+    Its `off_ns` is None if FILE has not been read since it was replaced, or if the measurement fails.
+    """
     status = (directory / FILE).stat()
     if status.st_atime_ns <= status.st_ctime_ns:
         return ClockShift()

@@ -42,7 +42,10 @@ def run_slowdown(process: Process, share: float) -> None:
 
 
 def hold_memory(megabytes: int, baseline_file: Path) -> None:
-    """Allocate up to `megabytes` while the machine has spare memory, and touch it regularly to keep it resident."""
+    """Allocate up to `megabytes` while the machine has spare memory, and touch it regularly to keep it resident.
+
+    Runs until SIGTERM. The resident memory before any allocation is written to `baseline_file`.
+    """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     # If memory runs out anyway, the OOM killer should choose this process rather than a database.
     Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")

@@ -1,7 +1,7 @@
 """iptables rules that drop packets or send them to a packet queue, as lines for iptables-restore. Pure text.
 
-The caller creates the chain, and jumps to it from INPUT of the filter table. Rules match packets from the given
-addresses only, so the harness is never affected.
+The caller creates the chain, and jumps to it from INPUT of the filter table. Only `client_rules` affect the
+harness: all other rules drop or queue only packets from the given addresses.
 
 The path of a packet through the rules of one queue:
 
@@ -78,20 +78,20 @@ def queue_rules(
         return []
     destination_match = f"-A {chain} -d {destination}"
     release_rules = (
-        _copy_rules(destination_match, destination, queue_marks(number))
+        _build_copy_rules(destination_match, destination, queue_marks(number))
         if duplicates
-        else [_return_rule(destination_match, queue_marks(number))]
+        else [_build_return_rule(destination_match, queue_marks(number))]
     )
     queue = f"-A {chain} -s {','.join(sources)} -d {destination} -j NFQUEUE --queue-num {number} --queue-bypass"
     return [*release_rules, queue]
 
 
-def _return_rule(destination_match: str, bits: QueueMarks) -> str:
+def _build_return_rule(destination_match: str, bits: QueueMarks) -> str:
     """Return the rule that lets released packets pass, recognised by either mark."""
     return f"{destination_match} -m mark ! --mark 0x0/{bits.released | bits.twice:#x} -j RETURN"
 
 
-def _copy_rules(destination_match: str, destination: str, bits: QueueMarks) -> list[str]:
+def _build_copy_rules(destination_match: str, destination: str, bits: QueueMarks) -> list[str]:
     """Return the rules that let released packets pass, and copy those that are to be sent twice."""
     released, twice = (f"{destination_match} -m mark --mark {bit:#x}/{bit:#x}" for bit in bits)
     return [

@@ -66,7 +66,7 @@ class PacketSchedule(NamedTuple):
 
 
 class Scheduler:
-    """Schedules the packets in one direction of a link. The result depends only on the arguments."""
+    """Schedules the packets in one direction of a link. The same seed and calls give the same schedules."""
 
     def __init__(self, traffic: Traffic, random: Random) -> None:
         self._random = random

@@ -77,7 +77,7 @@ class PacketQueue:
         return self._thread.is_alive()
 
     def close(self) -> None:
-        """Release all held packets and close the queue. Remove its rules first."""
+        """Release all held packets and close the queue. The caller must remove its iptables rules first."""
         self._close_sender.close()
         self._thread.join(_CLOSE_TIMEOUT_S)
 
@@ -107,7 +107,7 @@ class PacketQueue:
         self._release(None)
 
     def _receive(self) -> int:
-        """Read up to a batch of packets, and return how many arrived."""
+        """Read up to a batch of packets, drop, release or hold each, and return how many arrived."""
         before = self._counters.received
         # The clock is read for each packet, because more arrive while this thread waits for the interpreter lock.
         arrivals = ((packet, time.monotonic_ns()) for packet in self._socket.receive(_BATCH_SIZE))
@@ -117,7 +117,7 @@ class PacketQueue:
         return self._counters.received - before
 
     def _schedule_packet(self, packet: Packet, now_ns: int) -> PacketVerdict | None:
-        """Return the verdict for a packet, or None if it is held."""
+        """Count the packet, and return its verdict if that is due now. Otherwise hold the packet and return None."""
         counters = self._counters
         counters.received += 1
         counters.missed += (packet.id - self._last_id - 1) % _PACKET_ID_MODULUS

@@ -47,7 +47,7 @@ class Process:
         return [] if state is None else [state, *descendants(state.pid)]
 
     def is_stopped(self) -> bool:
-        """Return whether every process in the tree is stopped."""
+        """Return whether every process in the tree is stopped; False if none is running."""
         tree = self.tree()
         return bool(tree) and all(state.code == "T" for state in tree)
 
@@ -83,13 +83,17 @@ class Process:
         temporary.replace(self.pid_file)
 
     def kill(self, deadline_s: float) -> int | None:
-        """SIGKILL the tree and wait until it is gone. Return the first pid, or None if no process was running."""
+        """SIGKILL the tree and wait until it is gone. Return the first pid, or None if no process was running.
+
+        Raises `ProcessError` after `deadline_s`.
+        """
         return self._signal_until_settled(signal.SIGKILL, "exit", lambda state: True, deadline_s)
 
     def stop(self, deadline_s: float) -> int | None:
         """SIGTERM the tree, even if it is stopped, and wait until the main process is gone. Returns as `kill` does.
 
-        Any remaining descendants are then killed.
+        Any remaining descendants are then killed. If the main process outlasts `deadline_s`, this raises
+        `ProcessError` and kills nothing.
         """
         pid = self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)

@@ -38,10 +38,13 @@ class Port:
         self._owners: list[ProcessState] = []
 
     def listeners(self) -> tuple[Listener, ...]:
-        """Return the processes that listen on the port, each with its present state. Raises OSError."""
+        """Return the processes that listen on the port, each with its present state. Raises OSError.
+
+        If a socket listens but no process is found for it, the result is one `Listener` with pid 0.
+        """
         sockets = frozenset(
             inode
-            for number, address, inode in _listening_sockets()
+            for number, address, inode in _list_listening_sockets()
             if number == self._number and self._is_reached_at(address)
         )
         states = [read_process_state(owner.pid) for owner in self._owners]
@@ -58,10 +61,12 @@ class Port:
         targets: set[str] = set()
         for state in self._candidates():
             with suppress(OSError):  # it has just ended
-                targets.update(_descriptor_targets(state.pid))
+                targets.update(_read_descriptor_targets(state.pid))
         return tuple(
             sorted(
-                f"{address}:{port}" for port, address, inode in _listening_sockets() if f"socket:[{inode}]" in targets
+                f"{address}:{port}"
+                for port, address, inode in _list_listening_sockets()
+                if f"socket:[{inode}]" in targets
             )
         )
 
@@ -86,7 +91,7 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
         owners, hidden, matched = [], [], set[str]()
         for state in takewhile(lambda _: time.monotonic() < deadline, processes):
             try:
-                owned = names.intersection(_descriptor_targets(state.pid))
+                owned = names.intersection(_read_descriptor_targets(state.pid))
             except PermissionError:  # it belongs to another user
                 hidden.append(state)
                 continue
@@ -99,7 +104,7 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
     return owners + hidden if names else []
 
 
-def _descriptor_targets(pid: int) -> Iterator[str]:
+def _read_descriptor_targets(pid: int) -> Iterator[str]:
     """Yield what each open file descriptor of the process links to, such as `socket:[inode]`."""
     folder = f"/proc/{pid}/fd"
     for name in os.listdir(folder):
@@ -119,7 +124,7 @@ def _describe_listener(state: ProcessState) -> Listener:
     return Listener(state.pid, name, round(age_ms), state.code == "T")
 
 
-def _listening_sockets() -> Iterator[tuple[int, IPv4Address | IPv6Address, int]]:
+def _list_listening_sockets() -> Iterator[tuple[int, IPv4Address | IPv6Address, int]]:
     """Yield the port, address and inode of each listening TCP socket in this network namespace (sock_diag(7)).
 
     /proc/net/tcp has the same data, but takes milliseconds to read because it lists all connections.

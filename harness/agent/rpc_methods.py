@@ -58,7 +58,7 @@ Arguments = Mapping[str, Any]
 
 
 class Agent:
-    """The agent of one node. See `main` for its options."""
+    """The agent of one node. See `__main__.main` for its options."""
 
     def __init__(self, options: argparse.Namespace) -> None:
         directory: Path = options.directory
@@ -98,7 +98,10 @@ class Agent:
         return self._node.stop(_DEADLINE_S)
 
     def kill(self, request: str) -> int | None:
-        """SIGKILL the node. Return its pid, or None if it was not running. A repeated request gets the same reply."""
+        """SIGKILL the node. Return its pid, or None if it was not running.
+
+        `request` is a unique id, by which a retry gets the same reply as the request that killed the node.
+        """
         pid = self._node.kill(_DEADLINE_S)
         if pid is None:
             return _read_counts(self._directory / _LAST_KILL_FILE).get(request)
@@ -123,7 +126,7 @@ class Agent:
         return self._node.resume(_DEADLINE_S)
 
     def end(self) -> None:
-        """Kill every process and remove every chain, so that only the node's files are left."""
+        """Remove the node's chains, kill the node and its fault processes, and shorten its log. Its files stay."""
         for kind in self._filters.caught():
             self._filters.remove(kind)
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
@@ -171,7 +174,10 @@ class Agent:
     def _install_source_rules(
         self, kind: str, rules: Callable[[str, list[str], int], list[str]], sources: list[str], at_ns: int | None = None
     ) -> None:
-        """Install `rules` for IPv4 and IPv6 sources. Without ip6tables, only link-local addresses may be skipped."""
+        """Install `rules` for IPv4 and IPv6 sources.
+
+        Without ip6tables, link-local sources are skipped, and any other IPv6 source raises `FilterError`.
+        """
         chain, port = self._filters.chain(kind), self._probe_port
         ipv4 = [source for source in sources if not is_ipv6(source)]
         ipv6 = [*filter(is_ipv6 if self._filters.has_ipv6 else is_routable_ipv6, sources)]
@@ -301,7 +307,7 @@ class Agent:
         if self._slow_process.state():
             yield Slowdown(self._sample_stopped_share())
         if memory := self._memory_process.state():
-            yield MemoryUse(self._consumed_megabytes(memory.pid))
+            yield MemoryUse(self._measure_consumed_megabytes(memory.pid))
         if self._queue_process.state():
             # The kernel makes the copies of duplicated packets, so its rules count them, not the queue.
             counts = {
@@ -323,7 +329,10 @@ class Agent:
         return self._trace.wait(kinds, limit_s)
 
     def unattended(self) -> tuple[Listener, ...]:
-        """Return the processes that still listen on the node's port after the node's main process has exited."""
+        """Return the processes that still listen on the node's port after the node's main process has exited.
+
+        Every call also records the current listeners in `NodeProcess.listener_pids`.
+        """
         has_exited, listeners = self._node.has_exited_unexpectedly(), self._port.listeners()
         # so that a daemon's death counts as an exit of the node
         self._node.listener_pids |= {listener.pid for listener in listeners}
@@ -334,7 +343,7 @@ class Agent:
         return self._node.unexpected_exits()
 
     def last_words(self) -> str | None:
-        """Return the last line of the node's log.
+        """Return the last line of the node's log; None if the log is empty or missing.
 
         If the main process has exited while its daemons keep logging, prefer the last line that mentions an error.
         """
@@ -342,7 +351,7 @@ class Agent:
         errors = [line for line in lines if "error" in line.lower()] if self.unattended() else []
         return next(reversed(errors or lines), None)
 
-    def _consumed_megabytes(self, pid: int) -> float:
+    def _measure_consumed_megabytes(self, pid: int) -> float:
         """Return the resident memory of the process minus its baseline; 0 until the baseline has been written."""
         baseline_kilobytes = _read_counts(self._directory / _BASELINE_MEMORY_FILE).get("kilobytes")
         return 0 if baseline_kilobytes is None else max(0, resident_kilobytes(pid) - baseline_kilobytes) / 1024
@@ -374,7 +383,7 @@ def _select_fields(kind: type[QueueCounts | DiskCounts], counts: Mapping[str, in
 
 
 def _read_last_lines(path: Path) -> list[str]:
-    """Return the last non-empty lines of a file, which may be large."""
+    """Return the last non-empty lines of a file, which may be large; [] if it cannot be read."""
     try:
         with path.open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - _LAST_LINES_BYTES))

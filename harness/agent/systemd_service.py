@@ -59,11 +59,14 @@ class SystemdService(NodeProcess):
         return [*main, *(state for state in others if state is not None and state.is_alive)]
 
     def start(self, command: Sequence[str], directory: Path, output: Path, variables: Mapping[str, str]) -> None:
-        """Start the unit, unless it is running. The arguments do not matter: the unit has its own."""
+        """Start the unit, unless it is running. The arguments do not matter: the unit has its own.
+
+        Waits a few seconds for the main process, and returns without an error if none appears.
+        """
         with suppress(ProcessError):  # fails for a unit that has never run
-            self._systemctl("reset-failed")  # or systemd would refuse frequent restarts
+            self._run_systemctl("reset-failed")  # or systemd would refuse frequent restarts
         # Do not wait until the unit is ready, because that may need the other nodes.
-        self._systemctl("start", "--no-block")
+        self._run_systemctl("start", "--no-block")
         with suppress(ProcessError):
             wait_until("did not start", lambda: self.state() is not None, _START_TIMEOUT_S)
 
@@ -71,15 +74,15 @@ class SystemdService(NodeProcess):
         """SIGKILL the unit's processes, and stop it, or systemd might start it again."""
         self._record_intended_exit()
         pid = self.signal(signal.SIGKILL)
-        self._systemctl("stop")
+        self._run_systemctl("stop")
         remaining_pid = super().kill(deadline_s)  # stopping a unit may kill only its main process
         return pid or remaining_pid
 
     def stop(self, deadline_s: float) -> int | None:
-        """Stop the unit, even if it is paused."""
+        """Stop the unit, even if it is paused. Return the first pid, or None if no process was running."""
         self._record_intended_exit()
         pid = self.signal(signal.SIGCONT)
-        self._systemctl("stop")
+        self._run_systemctl("stop")
         return pid
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
@@ -88,9 +91,9 @@ class SystemdService(NodeProcess):
 
     def _read_property(self, name: str) -> str:
         """Return a property of the unit, as printed by `systemctl show`."""
-        return self._systemctl("show", f"--property={name}", "--value")
+        return self._run_systemctl("show", f"--property={name}", "--value")
 
-    def _systemctl(self, verb: str, *options: str) -> str:
+    def _run_systemctl(self, verb: str, *options: str) -> str:
         """Run `systemctl <verb>` on the unit and return its output. Raises `ProcessError` on failure or timeout."""
         command = ["systemctl", verb, *options, self._unit]
         try:

@@ -79,7 +79,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     """Nodes with agents. A subclass fills `_locations` and opens the channels."""
 
     attempts = 5
-    """How often a lost channel is reopened before the node's machine counts as lost (as in Jepsen)."""
+    """How many attempts a request makes to reach an agent before the node's machine counts as lost (as in Jepsen)."""
 
     def __init__(
         self,
@@ -117,7 +117,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         """Start the agent on the node's machine with this command, and return a channel to it."""
 
     async def _connect_agents(self) -> None:
-        """Connect to the agent of every node, and restrict `capabilities` to what is possible everywhere."""
+        """Connect to the agent of every node, and restrict `capabilities` to what is possible everywhere.
+
+        Also queries the nodes' addresses and, if it is used, finds libfaketime. Raises `UsageError` if that is missing.
+        """
         for node in self.nodes:
             self._links[node] = AgentLink(
                 node, partial(self._open_channel, node, self._agent_command(node)), self.attempts
@@ -298,7 +301,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self._set_filters(PacketFilter.SHAPE, filters)
 
     async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, _FilterRequest]) -> None:
-        """Install these filters of one kind simultaneously, and remove that kind from all other nodes."""
+        """Install these filters of one kind, and remove that kind from all other nodes.
+
+        Nodes whose filter is unchanged are left alone. The `timed` filters take effect simultaneously.
+        """
         installed = self._installed_filters.setdefault(kind, {})
         at_ns = time.time_ns() + _CUT_LEAD_NS
         changed = [node for node in self.nodes if filters.get(node) != installed.get(node)]

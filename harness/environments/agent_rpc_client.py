@@ -36,7 +36,7 @@ class Channel(Protocol):
         """Send all of the data."""
 
     def receive(self) -> bytes:
-        """Return some bytes; none at the end of the stream."""
+        """Return some bytes; an empty result means the end of the stream."""
 
     def close(self) -> None:
         """Close the channel, which ends a `receive` in another thread. Safe to call twice."""

@@ -36,7 +36,8 @@ async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
 async def run_in_thread(name: str, work: Callable[[], T], deadline_s: float) -> T:
     """Return what `work` returns, or raise what it raises; TimeoutError after `deadline_s`.
 
-    A cancelled caller still waits for `work`: a container created after the teardown would stay for ever.
+    `work` keeps running after a timeout. A cancelled caller still waits for it, for up to `_CANCEL_WAIT_S`: a container
+    created after the teardown would stay for ever.
     """
     future = asyncio.wrap_future(_start_thread(name, work))
     # asyncio complains about an exception that is never retrieved, as happens after a timeout.
@@ -67,8 +68,8 @@ def _start_thread(name: str, work: Callable[[], T]) -> Future[T]:
 async def run_program(*command: str, deadline_s: float, stdin: str = "") -> str:
     """Return what the program printed to stdout and stderr.
 
-    Raises `EnvironmentFailure`, with the last line printed, if it cannot be started, fails or takes too long. Neither
-    it nor its children outlive the call, even if the caller is cancelled.
+    Raises `EnvironmentFailure`, with the last line printed, if it cannot be started, fails or takes too long. If it is
+    still running at the deadline, or when the caller is cancelled, its process group is killed.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -102,7 +103,7 @@ async def _kill_process_group(process: asyncio.subprocess.Process) -> None:
 
 @asynccontextmanager
 async def report_progress(say: Callable[[str], None], task: str) -> AsyncIterator[None]:
-    """Report the task through `say`, and again every few seconds while the block runs."""
+    """Report the task through `say`, and again every `_PROGRESS_PERIOD_S` while the block runs."""
 
     async def repeat() -> None:
         seconds = 0

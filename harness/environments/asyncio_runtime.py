@@ -45,7 +45,8 @@ class AsyncioRuntime(Runtime):
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """See `Runtime.run`. Raises `Interrupted` if a second Ctrl-C cut the teardown short.
 
-        The event loop is then not closed, because that would wait for whatever hangs.
+        The event loop is then not closed, because that would wait for whatever hangs. If the teardown after a signal
+        completes, this raises KeyboardInterrupt with the signal's name.
         """
         runner = asyncio.Runner()
         abandoned = False
@@ -110,6 +111,7 @@ class AsyncioRuntime(Runtime):
         await self._cancel_tasks()
 
     async def _cancel_tasks(self) -> None:
+        """Disable all timers, then cancel the spawned tasks and wait until they have ended."""
         self._closed = True  # otherwise timers could start tasks that are never cancelled
         tasks = list(self._tasks)
         for task in tasks:

@@ -123,7 +123,7 @@ class Runtime(ABC):
 
     @abstractmethod
     def now_ns(self) -> int:
-        """Return the nanoseconds since `run` began; monotonic, unaffected by clock faults."""
+        """Return the nanoseconds since this runtime was created; monotonic, unaffected by clock faults."""
 
     @abstractmethod
     def call_at(self, time_ns: int, callback: Callable[[], None]) -> None:
@@ -205,7 +205,10 @@ class MemberActions(Protocol):
 
 
 class FaultActions(Runtime):
-    """The primitives that inject and undo faults. Every action is idempotent, and may raise `EnvironmentFailure`."""
+    """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
+
+    All are idempotent except `redeliver_packets`, and `wipe`, which picks a new member name each time.
+    """
 
     nodes: tuple[Node, ...]
     capabilities: frozenset[Capability]
@@ -274,7 +277,7 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
-        """Make exactly these nodes drop all traffic that does not come from their peers."""
+        """Make exactly these nodes drop the packets to their service's port that do not come from their peers."""
 
     @abstractmethod
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
@@ -308,7 +311,7 @@ class FaultActions(Runtime):
 
     @abstractmethod
     def member(self, node: Node) -> tuple[str, str]:
-        """Return the name of the node's member, and its address unless it is a founding member."""
+        """Return the name and `host:port` of the node's member. A founding or simulated member has an empty address."""
 
 
 class Machines(Runtime):

@@ -77,7 +77,11 @@ class Members:
         self._is_changing = False
 
     async def _try_change(self, nodes: Collection[Node]) -> bool:
-        """Make one attempt to change the membership to these nodes, and return whether it succeeded."""
+        """Make one attempt to change the membership to these nodes, and return whether it succeeded.
+
+        Vacant nodes among them are started first. After the change, the nodes that have left are wiped. An
+        `EnvironmentFailure` is stored in `failure`, not raised.
+        """
         environment, self.failure = self._environment, None
         try:
             for node in sorted(self._vacant.intersection(nodes)):

@@ -195,7 +195,7 @@ def _poll_generators(
     """Return the first invocation that is due, else the earliest `Later`, else PENDING, with the updated generators.
 
     Polling starts at a random generator, so that none can starve the others. With `owners`, each generator may use only
-    its own threads. An exhausted generator is skipped or, with `renew`, replaced.
+    its own threads. An exhausted generator is skipped or, with `renew`, replaced. Return None if all are exhausted.
     """
     updated, size = list(generators), len(generators)
     waiting: Waiting | None = None

@@ -46,11 +46,11 @@ def majorities_ring(nodes: Sequence[Node], random: Random) -> Grudge:
     all: links are added between the nodes with the fewest until each has one.
     """
     if len(nodes) <= 5:
-        return _perfect_ring(random.sample(nodes, len(nodes)))
-    return _stochastic_ring(nodes, random)
+        return _build_perfect_ring(random.sample(nodes, len(nodes)))
+    return _build_stochastic_ring(nodes, random)
 
 
-def _perfect_ring(cycle: Sequence[Node]) -> Grudge:
+def _build_perfect_ring(cycle: Sequence[Node]) -> Grudge:
     """Return the grudge in which each node hears only a majority made of itself and its neighbours in `cycle`."""
     count = len(cycle)
     majority = count // 2 + 1
@@ -61,7 +61,7 @@ def _perfect_ring(cycle: Sequence[Node]) -> Grudge:
     return {node: sources for node, sources in grudge.items() if sources}
 
 
-def _stochastic_ring(nodes: Sequence[Node], random: Random) -> Grudge:
+def _build_stochastic_ring(nodes: Sequence[Node], random: Random) -> Grudge:
     """Return a grudge built by randomly linking the least connected nodes until each hears a majority."""
     majority = len(nodes) // 2 + 1
     heard: dict[Node, set[Node]] = {node: {node} for node in nodes}
@@ -118,7 +118,10 @@ def _mute_random_node(nodes: Sequence[Node], leaders: Sequence[Node], random: Ra
 
 
 def _deafen_leader(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
-    """Return a grudge in which a leader receives nothing but can still send, so the others keep following it."""
+    """Return a grudge in which a leader receives nothing but can still send, so the others keep following it.
+
+    If there is no leader, a random node is chosen.
+    """
     deaf = [*leaders, random.choice(nodes)][0]
     return {deaf: frozenset(nodes) - {deaf}} if len(nodes) > 1 else {}
 

@@ -43,7 +43,7 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def parse_nemesis(text: str, interval_s: float) -> tuple[NemesisSpec, ...]:
-    """Return the faults in a list; `none` is an empty one, `all` every kind. Raises `UsageError` with all problems."""
+    """Return the faults in a list: none for `none`, every fault for `all`. Raises `UsageError` with all problems."""
     specs: list[NemesisSpec] = []
     problems: list[str] = []
     items = [item.strip() for item in text.split(",")]
@@ -157,6 +157,7 @@ def format_nemesis(specs: Sequence[NemesisSpec]) -> str:
 
 
 def format_spec(spec: NemesisSpec) -> str:
+    """Return the spec as one item of `--nemesis`, including its interval."""
     lasting = f":{_LASTING}" if spec.lasting else ""
     implied = _implied_kind(FAULTS[spec.name], spec.given)  # redundant next to its parameter
     options = {key: value for key, value in spec.given.items() if (key, value) != ("kind", implied)}

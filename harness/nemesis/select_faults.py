@@ -33,7 +33,7 @@ class RecurringFault(msgspec.Struct, frozen=True):
     has_leader: bool = True
     """Whether the system reports a leader that the fault can target."""
     is_lasting: bool = False
-    """Whether the fault is injected only at the end of the run, when the cluster must serve every register despite it.
+    """Whether the fault is injected only at the end of the run, when the cluster must serve every key despite it.
     """
     alternates: bool = False
     """Whether every other injection, starting with the first, uses `Fault.follower_choices`. A short run has too few

@@ -1,6 +1,6 @@
 """The smoke test behind `splitbrain try`: can an adapter start its nodes, talk to them, and have faults reach them?
 
-    fixture              the small cluster and the clients that the steps share
+    shared_cluster       the small cluster and the clients that the steps share
     client_steps         the steps that call client methods
     node_steps           the steps that start, kill and pause nodes
     data_directory_step  the step that checks where nodes write

@@ -59,7 +59,10 @@ async def check_write(fixture: Fixture) -> str:
 
 
 async def check_read_back(fixture: Fixture) -> str:
-    """Write through each node in turn, and immediately read the value back through every node."""
+    """Write through each node in turn, and immediately read the value back through every node.
+
+    Stores `fixture.versions` and `fixture.last_written` for later steps.
+    """
     key, nodes, value = fixture.new_key(), fixture.test.nodes, 0
     for number in range(_ROUNDS * len(nodes)):
         writer, value = nodes[number % len(nodes)], value + 1
@@ -121,7 +124,11 @@ async def check_versions(fixture: Fixture) -> str:
 
 
 async def check_concurrent_clients(fixture: Fixture) -> str:
-    """Run several clients on the same keys concurrently, and check their history as a run would."""
+    """Run several clients on the same keys concurrently, and check their history as a run would.
+
+    Also fails if a coroutine blocks its event loop or too many calls fail. Stores `fixture.examples` for the `errors`
+    step.
+    """
     events = await fixture.run_concurrent_clients()
     fixture.examples = {event.f: event for event in events if event.type == "invoke"}
     for method, seconds in fixture.system.blocking().methods.items():
@@ -223,7 +230,10 @@ async def _observe_close(client: object, end: Callable[[BaseException | None], N
 
 
 async def check_errors(fixture: Fixture) -> str:
-    """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too."""
+    """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too.
+
+    The nodes are not restarted, so this must be the last step.
+    """
     environment = fixture.environment
     if environment.is_formed:
         raise NotApplicable("this step kills every node, which is not done to an existing cluster")

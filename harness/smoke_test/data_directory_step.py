@@ -30,14 +30,14 @@ async def check_data_directory(fixture: Fixture) -> str:
         raise NotApplicable("each node has its own disk")
     for node in environment.nodes:
         listeners = (await environment.observe(node)).get(PortUse).listeners
-        open_files = [path for listener in listeners if listener.pid for path in _open_files(listener.pid)]
-        for path in [*open_files, *_files_written_since(fixture.began_s, _configured_paths(fixture, node))]:
+        open_files = [path for listener in listeners if listener.pid for path in _list_writable_files(listener.pid)]
+        for path in [*open_files, *_find_files_written_since(fixture.began_s, _find_configured_paths(fixture, node))]:
             if not path.startswith((environment.location(node).directory, *_NON_DATA_DIRECTORIES)):
                 raise StepFailed(f"{node} writes to {path}, shared with other nodes and later runs; use `node.data`")
     return "nodes write only to their own directories"
 
 
-def _open_files(pid: int) -> Iterator[str]:
+def _list_writable_files(pid: int) -> Iterator[str]:
     """Yield the files that a process has open for writing."""
     with suppress(OSError):  # it has ended, or belongs to another user
         for number in os.listdir(f"/proc/{pid}/fd"):
@@ -47,8 +47,11 @@ def _open_files(pid: int) -> Iterator[str]:
                 yield path
 
 
-def _configured_paths(fixture: Fixture, node: Node) -> set[str]:
-    """Return the absolute paths mentioned in the node's command, environment variables and generated files."""
+def _find_configured_paths(fixture: Fixture, node: Node) -> set[str]:
+    """Return the absolute paths mentioned in the node's command, environment variables and generated files.
+
+    Only paths below the usual places for data, such as /tmp and /var, are recognised.
+    """
     nodes = [fixture.environment.location(name) for name in fixture.environment.nodes]
     location, system = fixture.environment.location(node), fixture.system
     texts = [
@@ -59,7 +62,7 @@ def _configured_paths(fixture: Fixture, node: Node) -> set[str]:
     return {path for text in texts for path in re.findall(r"(?<![\w./:])/(?:tmp|var|srv|opt|home|data)/[\w./-]+", text)}
 
 
-def _files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:
+def _find_files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:
     """Yield the files at or below these paths that were modified after `began_s`."""
     for path in sorted(paths):
         below = (os.path.join(folder, name) for folder, _, names in os.walk(path) for name in names)

@@ -129,7 +129,7 @@ async def check_command(fixture: Fixture) -> str:
             return "the process stays in the foreground"
         await environment.sleep(_POLL_S)
     node = next(node for node in environment.nodes if not running[node])
-    listeners, last_line = await _listeners(fixture, node), await environment.last_log_line(node)
+    listeners, last_line = await _find_listeners(fixture, node), await environment.last_log_line(node)
     output = f"; it last printed: {last_line}" if last_line else ""
     if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
         port = environment.location(node).port
@@ -152,10 +152,10 @@ async def check_kill(fixture: Fixture) -> str:
     """Kill the last node, check that its port closes, restart it, and check that it still has its data."""
     environment, node = fixture.environment, fixture.test.nodes[-1]
     _require_capability(fixture, Capability.KILL)
-    if not await _listeners(fixture, node):
+    if not await _find_listeners(fixture, node):
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
     await environment.kill(node)
-    if survivors := _format_listeners(await _listeners(fixture, node)):
+    if survivors := _format_listeners(await _find_listeners(fixture, node)):
         raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
     await environment.start(node)
     if problem := await fixture.cluster.wait_healthy(_RECOVERY_TIMEOUT_S):
@@ -182,13 +182,17 @@ async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[
     return await attempt()
 
 
-async def _listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
+async def _find_listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
     """Return the processes that listen on the node's port."""
     return (await fixture.environment.observe(node)).get(PortUse).listeners
 
 
 async def check_pause(fixture: Fixture) -> str:
-    """Pause the nodes, check that every process on their ports is stopped, and attempt a write meanwhile."""
+    """Pause the nodes, check that every process on their ports is stopped, and attempt a write meanwhile.
+
+    In an existing cluster, only the last node is paused and nothing is written. The write is also left out unless the
+    `read back` step has passed.
+    """
     environment = fixture.environment
     _require_capability(fixture, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes

@@ -50,7 +50,10 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 class Step(NamedTuple):
-    """A step runs only if the steps in `needs` passed and the workload uses all client methods in `calls`."""
+    """A step runs only if the workload uses all client methods in `calls`, and the steps in `needs` passed.
+
+    A step in `needs` that was left out for its own `calls` counts as passed.
+    """
 
     name: str
     run: Callable[[Fixture], Awaitable[str]]

@@ -100,7 +100,7 @@ class Fixture:
         return f"raised {error}{self.error_location(error)}"
 
     def error_location(self, error: BaseException) -> str:
-        """Return the line of the user's code where a call failed, in parentheses."""
+        """Return ` (file:line)` for the place in the user's code where a call failed; empty if there is none."""
         return format_error_location(error.__cause__ or error, type(self.system))
 
 

@@ -46,7 +46,11 @@ class EarlyErrorDetector:
         self._methods: defaultdict[str, _Streak] = defaultdict(_Streak)
 
     def record(self, method: str, error: BaseException | None, function: object) -> None:
-        """Record the outcome of a call. Raises `BrokenClients` if the first calls all raised the same error type."""
+        """Record the outcome of a call of `function`; `error` is None if it succeeded.
+
+        Raises `BrokenClients` if the first calls, overall or of this method, all raised the same one of
+        `PROGRAMMING_ERRORS`.
+        """
         overall_streak, method_streak = self._all.add(error), self._methods[method].add(error)
         is_general = overall_streak >= _MAX_STREAK_OVERALL and (len(self._methods) > 1 or method == NO_CLIENT)
         if error is not None and (is_general or (method_streak >= _MAX_STREAK_PER_METHOD and method != NO_CLIENT)):

@@ -32,7 +32,8 @@ Call = Callable[..., Awaitable[object]]
 async def execute_with_cas(call: Call, operation: str, *arguments: object) -> object:
     """Execute an operation from `TRANSITIONS` through a client's `read` and `cas`, and return its result.
 
-    Client errors propagate. Raises `Definite` if every attempt conflicts, or if an update finds a corrupt value.
+    Client errors propagate. Raises `Definite` if every attempt conflicts, or if an update finds a corrupt value, and
+    `Indefinite` if `cas` returns something unexpected.
     """
     key, rest = (arguments[0], arguments[1:]) if operation in KEYED_TRANSITIONS else (NO_KEY, arguments)
     value = _without_version(await call("read", key))
@@ -108,7 +109,10 @@ def _generate(last: object) -> tuple[object, object]:
 
 
 def _acquire(state: object, owner: str) -> tuple[object, object]:
-    """Return (new state, result) of acquiring a lock without a lease, whose state is [holder, latest fencing token]."""
+    """Return (new state, result) of acquiring a lock without a lease, whose state is [holder, latest fencing token].
+
+    The result is the new token, or False if the lock is held.
+    """
     holder, token = _require_valid(state, (None, 0), _is_lock)
     return (state, False) if holder is not None else ([owner, token + 1], token + 1)
 

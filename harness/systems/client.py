@@ -65,7 +65,10 @@ class Client(Protocol):
         """Open the client. Raises `Definite` if that fails."""
 
     async def call(self, operation: str, *arguments: object) -> object:
-        """Return the result of an operation, such as `read`. Raises `Definite` or `Indefinite`, nothing else."""
+        """Return the result of an operation, such as `read`. Raises `Definite` or `Indefinite` if it fails.
+
+        A mistake in the adapter may raise `UsageError` or `BrokenClients` instead.
+        """
 
     def close(self) -> None:
         """Close at once; safe to call twice."""

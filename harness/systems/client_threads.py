@@ -165,7 +165,10 @@ class TimedCoroutine:
 
 
 class ClientLoops:
-    """Decides on which loop each client runs, and waits for the clients that are being closed."""
+    """Decides on which loop each client runs, and waits for the clients that are being closed.
+
+    Creating it sets the threshold of this process's garbage collector to `_GC_THRESHOLD`, until `finish`.
+    """
 
     def __init__(self) -> None:
         self._thresholds = gc.get_threshold()
@@ -184,7 +187,10 @@ class ClientLoops:
         return ClientLoop() if self.are_apart else self._shared
 
     def record_call(self, method: str, coroutine: TimedCoroutine, timed_out: bool) -> None:
-        """Record whether a call blocked its loop. A single call marks the method as blocking if it also timed out."""
+        """Record whether a call blocked its loop. A single call marks the method as blocking if it also timed out.
+
+        Once a method counts as blocking, each client gets its own loop, unless `record_error` has ruled that out.
+        """
         self._calls[method] += 1
         if blocked_s := coroutine.blocked_s():
             self._blocked.setdefault(method, []).append(blocked_s)
@@ -211,7 +217,10 @@ class ClientLoops:
             self.are_apart, self._must_share = False, True
 
     def close(self, close: Callable[[], object], thread: ClientThread, loop: ClientLoop) -> None:
-        """Call a client's `close` in its thread, and await the result on its loop if it is a coroutine."""
+        """Call a client's `close` in its thread, and await the result on its loop if it is a coroutine.
+
+        Returns without waiting. Afterwards the loop is stopped, unless it is the shared one.
+        """
 
         def close_and_wait() -> None:
             if isawaitable(result := close()):

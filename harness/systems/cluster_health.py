@@ -97,7 +97,7 @@ class Cluster(msgspec.Struct, frozen=True):
         for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
             while (problem := await attempt()) is not None:
                 if exits := await self._describe_exits():
-                    return f"the cluster did not form: {'; '.join([*exits, *await self._daemon_hints()])}"
+                    return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
                 waited_s = (self.environment.now_ns() - began_ns) / 1e9
                 if waited_s >= limit_s or (should_give_up is not None and await should_give_up(problem)):
                     details = [problem, *await self._describe_last_output(self.environment.nodes, "last printed")]
@@ -143,7 +143,7 @@ class Cluster(msgspec.Struct, frozen=True):
             [node for node in running if not running[node]], "ended, and last printed"
         )
 
-    async def _daemon_hints(self) -> list[str]:
+    async def _find_daemon_hints(self) -> list[str]:
         """Return a hint if a node's command exited with status 0, which suggests that it started a daemon."""
         endings = await self.environment.on_all(self.environment.nodes, self.environment.unexpected_exits)
         return (

@@ -96,7 +96,8 @@ class EtcdClient:
     def transact(self, steps: transaction_helpers.Steps) -> transaction_helpers.Steps | bool:
         """Read all keys atomically, then write unless a guarded key has changed.
 
-        Written keys are always guarded, and keys that are only read if `guards_reads` is set.
+        Written keys are always guarded, and keys that are only read if `guards_reads` is set. Return the steps with
+        their results, or False if a guarded key has changed.
         """
         names = {key: json.encode(key) for _, key, _ in steps}
         reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]

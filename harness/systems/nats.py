@@ -131,13 +131,13 @@ class NatsClient:
         return decode_stored((await self._find(key))[0])
 
     async def write(self, key: object, value: object) -> None:
-        await (await self._bucket()).put(str(key), json.encode(value))
+        await (await self._open_bucket()).put(str(key), json.encode(value))
 
     async def cas(self, key: object, old: object, new: object) -> Mismatch | bool:
         """Return True once `old` is replaced, or a `Mismatch`. Raises `Definite` after too many conflicts."""
         from nats.js.errors import KeyWrongLastSequenceError
 
-        bucket = await self._bucket()
+        bucket = await self._open_bucket()
         for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
             raw, revision = await self._find(key)
             if raw != json.encode(old):
@@ -150,7 +150,7 @@ class NatsClient:
         raise Definite(cas_objects.CONTENDED)
 
     async def _find(self, key: object) -> tuple[bytes, int]:
-        """Return the encoded value of a key, and the revision of the bucket that wrote it.
+        """Return the encoded value of a key and the bucket revision that wrote it; null and 0 if it was never written.
 
         This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
         """
@@ -171,7 +171,7 @@ class NatsClient:
             raise Definite("the reply is for another key")
         return message.data or b"", message.seq or 0
 
-    async def _bucket(self) -> KeyValue:
+    async def _open_bucket(self) -> KeyValue:
         """Return a handle for the bucket, without looking it up.
 
         Only the bucket's leader answers a lookup, so the clients of a partitioned node would be idle.

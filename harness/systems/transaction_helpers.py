@@ -36,7 +36,10 @@ def decode_value(text: bytes | None) -> object:
 
 
 async def transact_with_cas(transaction: Callable[[Steps], Awaitable[list[Any] | None]], steps: Steps) -> Steps | bool:
-    """Execute the steps with a `transaction` of reads, writes and cas. Return False if a list changed concurrently."""
+    """Execute the steps with a `transaction` of reads, writes and cas.
+
+    Return the steps with their read results, or False if a list changed concurrently.
+    """
     keys = list(dict.fromkeys(key for _, key, _ in steps))
     reads = [("read", str(key)) for key in keys]
     appends = any(action == "append" for action, _, _ in steps)

@@ -56,7 +56,10 @@ class UserClient:
         return self._client is not None and self._is_apart == self._loops.are_apart
 
     async def open(self) -> None:
-        """Create the object, in the thread that will call it, since it may connect at once."""
+        """Create the object, in the thread that will call it, since it may connect at once.
+
+        Raises `Definite` if that fails or times out, and `BrokenClients` as `EarlyErrorDetector.record` does.
+        """
         creation = self._thread.submit(self._new)
         try:
             async with asyncio.timeout(self.timeout_s):

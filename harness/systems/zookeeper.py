@@ -119,7 +119,10 @@ class ZooKeeperClient:
         return Versioned(decode_stored(raw), version)
 
     def _get(self, key: object) -> tuple[bytes, int]:
-        """Return the encoded value of a register, and its version."""
+        """Return the encoded value of a register and its version; null and 0 if it was never written.
+
+        With `syncs`, the server first catches up with its leader.
+        """
         if self._syncs:
             self._client.sync_async("/").get(timeout=_TIMEOUT_S)
         znode = _wait_for_result(self._client.get_async(_path(key)))

@@ -1,4 +1,4 @@
-"""The base class of the set, queue, counter and lock workloads: random operations on many objects."""
+"""The base class of the set, queue, counter, lock, bank and unique-ids workloads: random operations on objects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class RandomOperations(Struct, frozen=True):
 
     If `readers` is positive, that many threads only read. If it is 0, every thread reads half of the time. Dedicated
     readers matter because a client whose update times out moves to another node, while a reader stays on a partitioned
-    node, which is where stale reads come from.
+    node, which is where stale reads come from. If `readers` is None, `choose` decides every operation.
     """
 
     key: Key

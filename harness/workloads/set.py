@@ -33,7 +33,7 @@ class Set(ObjectWorkload):
 
 
 class SetFull(Set):
-    """Reads all the time."""
+    """Adds elements, and reads the sets throughout the run."""
 
     name = "set-full"
     about = "adds to sets and reads them; linearizable"

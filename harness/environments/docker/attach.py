@@ -85,7 +85,10 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
             )
 
     async def _find_endpoint(self, node: Node, networking: sidecar.ContainerNetworking) -> None:
-        """Find out how the harness reaches the service: at the container's address, or at a published port."""
+        """Store in `_endpoints` where the harness reaches the service: at the container's address or a published port.
+
+        Raises `UsageError` if it answers at neither.
+        """
         direct = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
         endpoints = [direct] if machine == engine.LOOPBACK or subnets.is_routed(direct[0]) else []

@@ -110,7 +110,7 @@ async def _bootstrap(engine: DockerEngine, say: Callable[[str], None], pull_erro
 
 
 def _why_cannot_bootstrap() -> str | None:
-    """Return why debootstrap cannot be used."""
+    """Return why debootstrap cannot be used; None if it can."""
     if os.geteuid() != 0:
         return "needs root"
     if shutil.which("debootstrap") is None:

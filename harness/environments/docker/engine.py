@@ -48,7 +48,7 @@ class DockerEngine:
 
         `creates`: the call creates something that stays (see `unconfirmed_calls`).
 
-        A cancelled caller still waits for the call: a container created after the teardown would stay for ever.
+        A cancelled caller still waits a while for the call: a container created after the teardown would stay for ever.
         """
 
         def call_and_close(client: DockerClient) -> T:
@@ -111,7 +111,10 @@ def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
 
 
 def machine_address() -> str:
-    """Return the address of the engine's machine, where it publishes ports. Blocks on the resolver."""
+    """Return the address of the engine's machine, where it publishes ports. Blocks on the resolver.
+
+    Raises `UsageError` if the host in DOCKER_HOST has no IPv4 address.
+    """
     docker_host = os.environ.get("DOCKER_HOST", "")
     url = urlsplit(docker_host if "://" in docker_host else f"tcp://{docker_host}")
     if url.scheme not in ("tcp", "http", "https", "ssh") or url.hostname in (None, "0.0.0.0", "::1"):

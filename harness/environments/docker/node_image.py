@@ -42,7 +42,7 @@ async def ensure_node_image(
     """Return the tag of the node image, after building it if the engine does not have it.
 
     `packages` are Debian packages to install. The tag is a digest of everything that goes in, so a changed source,
-    library or base image gets a new one.
+    library or base image gets a new one. After a build, unused node images that are more than a day old are removed.
     """
     base = await ensure_base_image(engine, say, requested_base)
     arguments = {"BASE_IMAGE": base, "PACKAGES": " ".join(packages)}

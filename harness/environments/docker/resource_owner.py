@@ -33,7 +33,7 @@ class Owner:
     def current(cls) -> Owner:
         """Return the owner that identifies this process."""
         pid = str(os.getpid())
-        return cls(os.uname().nodename, boot_id(), _namespace(), pid, _start_time(pid) or "")
+        return cls(os.uname().nodename, boot_id(), _read_pid_namespace(), pid, _read_start_time(pid) or "")
 
     @classmethod
     def from_labels(cls, labels: Mapping[str, str]) -> Owner:
@@ -50,15 +50,15 @@ class Owner:
             return False
         if self.boot != boot_id():
             return True
-        return self.namespace == _namespace() and _start_time(self.pid) != self.started
+        return self.namespace == _read_pid_namespace() and _read_start_time(self.pid) != self.started
 
 
-def _namespace() -> str:
+def _read_pid_namespace() -> str:
     """Return the process namespace, in which our process ids are valid."""
     return os.readlink("/proc/self/ns/pid")
 
 
-def _start_time(pid: str) -> str | None:
+def _read_start_time(pid: str) -> str | None:
     """Return when the process started, in clock ticks since the boot; None if there is no such process."""
     state = read_process_state(int(pid))
     return None if state is None else str(state.started)

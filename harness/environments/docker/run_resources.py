@@ -36,7 +36,10 @@ def run_labels(run: str) -> dict[str, str]:
 
 
 def create_network(client: DockerClient, run: str, requested: IPv4Network | None, internal: bool) -> IPv4Network:
-    """Create a network named after the run, and return its subnet: `requested`, or a free one."""
+    """Create a network named after the run, and return its subnet: `requested`, or a free one.
+
+    Raises `UsageError` if `requested`, or else every candidate, is in use.
+    """
     from docker.errors import APIError
     from docker.types import IPAMConfig, IPAMPool
 

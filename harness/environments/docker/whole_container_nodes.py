@@ -2,8 +2,8 @@
 
     container of the agent ── one network namespace ── container of the node
 
-The agent runs in a container that shares the node's network, and injects network faults as usual. All other faults go
-through the engine, which can signal every process of a container, even process 1.
+The agent runs in a container that shares the node's network, and injects network and memory faults as usual. All
+other faults go through the engine, which can signal every process of a container, even process 1.
 """
 
 from __future__ import annotations
@@ -103,6 +103,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return self._exits.get(node, ())
 
     async def last_log_line(self, node: Node) -> str | None:
+        """Return the last line that the container printed; None if it printed nothing, or is still running."""
         return (
             None
             if await self.is_running(node)

@@ -72,7 +72,7 @@ class SimDisk:
     def after_sync(self, action: Callable[[Any], None], argument: object) -> None:
         """Call `action(argument)` when a sync that begins now is done. It replaces a sync that is still in progress."""
         self.evidence.delayed += self._delay_ns > 0
-        duration_ns = self._random_sync_duration_ns()
+        duration_ns = self._draw_sync_duration_ns()
         self._pending_sync = (self._loop.now_ns + duration_ns, action, argument)
         self._loop.after(duration_ns + self._delay_ns, self._finish_sync, self._pending_sync)
 
@@ -95,7 +95,7 @@ class SimDisk:
             self._pending_sync = None
             action(argument)
 
-    def _random_sync_duration_ns(self) -> int:
+    def _draw_sync_duration_ns(self) -> int:
         uniform = self._random.random
         if uniform() < _SLOW_SYNC_PROBABILITY:
             return int(uniform() * _SLOW_SYNC_NS)

@@ -152,19 +152,19 @@ class SimNetwork:
             draw = uniform()
             if draw < _LOSS_PROBABILITY:
                 return
-            after(_random_delay_ns(uniform), arrive, packet)
+            after(_draw_delay_ns(uniform), arrive, packet)
             if draw < _LOSS_PROBABILITY + _DUPLICATE_PROBABILITY:
-                after(_random_delay_ns(uniform), arrive, packet)
+                after(_draw_delay_ns(uniform), arrive, packet)
 
         return send
 
     def send_to_node(self, node: Node, deliver: Delivery, packet: object) -> None:
         """Call `deliver(packet)` when a client's packet arrives at the node, unless clients are cut off."""
-        self._loop.after(self._client_delay_ns(node), self._arrive_from_client, (node, deliver, packet))
+        self._loop.after(self._draw_client_delay_ns(node), self._arrive_from_client, (node, deliver, packet))
 
     def send_to_client(self, node: Node, deliver: Delivery, packet: object) -> None:
         """Call `deliver(packet)` when the node's packet arrives at a client. Such packets are never lost."""
-        self._loop.after(self._client_delay_ns(node), deliver, packet)
+        self._loop.after(self._draw_client_delay_ns(node), deliver, packet)
 
     def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> None:
         """Apply the active faults to an arriving packet, and deliver it if it survives."""
@@ -186,7 +186,7 @@ class SimNetwork:
         else:
             deliver(packet)
 
-    def _client_delay_ns(self, node: Node) -> int:
+    def _draw_client_delay_ns(self, node: Node) -> int:
         """Return a random delay for a packet between a client and the node, which may include a retransmission."""
         draw = self._link_streams["harness", node].random()
         resent_ns = (
@@ -210,7 +210,7 @@ class _RandomStreams(dict[tuple[str, str], Random]):
         return stream
 
 
-def _random_delay_ns(uniform: Callable[[], float]) -> int:
+def _draw_delay_ns(uniform: Callable[[], float]) -> int:
     if uniform() < _SLOW_PROBABILITY:
         return int(uniform() * _MAX_SLOW_NS)
     return _LATENCY_NS + int(uniform() * _JITTER_NS)

@@ -43,7 +43,10 @@ class ReplayBuffer:
         self._updates.clear()
 
     def sample(self, within_ns: int) -> list[tuple[int, Packet]]:
-        """Return random recent packets, with equal weight for each kind, each with a random delay up to `within_ns`."""
+        """Return random recent packets, with equal weight for each kind, each with a random delay up to `within_ns`.
+
+        The latest client updates are always included.
+        """
         random = self._random
         first_period = (self._loop.now_ns - random.choice(_MAX_AGES_NS)) // _PERIOD_NS
         by_kind: dict[Hashable, list[Packet]] = {}

@@ -100,7 +100,8 @@ async def _query_python(connection: SshConnection) -> tuple[str, str]:
 async def clean(connection: SshConnection, directory: str, prefix: str) -> list[str]:
     """Remove the run's processes, mounts, directory, and the chains that begin with `prefix`, such as SB-1a2b3c4d-.
 
-    Return a line for each removal, and none the second time. Call `gain_root` first.
+    A systemd unit of the run is started or stopped, to restore its initial state. Return a line for each change, and
+    none the second time. Call `gain_root` first.
     """
     script = _CLEAN_SCRIPT.read_bytes()
     command = ("sh", "-s", directory, prefix)

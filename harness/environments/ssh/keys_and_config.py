@@ -68,7 +68,8 @@ class Endpoint(msgspec.Struct, frozen=True):
 def resolve_endpoint(host: SshHost, access: SshAccess) -> Endpoint:
     """Return where `host` is. ~/.ssh/config fills in what the user did not give: HostName, Port, User, IdentityFile.
 
-    Proxies are not supported, because the clients of the nodes must reach them too.
+    Proxies are not supported, because the clients of the nodes must reach them too. Raises `UsageError` if the file
+    cannot be read.
     """
     from paramiko import SSHConfig, SSHException
 

@@ -154,7 +154,7 @@ def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node
 
 
 def _measure_rate(since: ClusterObservation, now: ClusterObservation, node: Node) -> float | None:
-    """Return how fast the node's clock went between two observations; None if they are too close to tell."""
+    """Return the rate of the node's clock between two observations; None if it is unreadable or they are too close."""
     deviation = _measure_deviation(since, now, node)
     if deviation is None:
         return None

@@ -55,6 +55,8 @@ class FaultyDisks(Injection, frozen=True):
         return f"{self.kind} disk of {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> None:
+        """Give each node's disk the setting. For `corrupt`, also kill and restart the node."""
+
         async def break_disk(node: Node) -> None:
             await environment.set_disk(node, self.setting)
             if self.kind == "corrupt":  # a node reads its disk only when it starts
@@ -64,6 +66,11 @@ class FaultyDisks(Injection, frozen=True):
         await environment.on_all(self.nodes, break_disk)
 
     async def undo(self, environment: FaultActions) -> None:
+        """Repair each disk, and start its node unless it is running.
+
+        A node with a volatile or corrupt disk is killed first, so this is when a power failure takes place.
+        """
+
         async def repair(node: Node) -> None:
             if self.setting.volatile:
                 await environment.kill(node)  # unsynced writes are lost with the process

@@ -20,6 +20,13 @@ from splitbrain.harness.systems.cluster_health import ClusterObservation
 
 
 class ChangedMembers(Injection, frozen=True):
+    """A membership change on `nodes`. Undoing it gives every node a member again.
+
+    `remove` takes their members out of the cluster. `add` does the same, and then adds new members. `replace` destroys
+    their members while they still belong to the cluster, and then replaces them. `swap` removes the members of the
+    second half of `nodes`, and then exchanges those of the first half for new members on the second.
+    """
+
     kind: str
 
     @property

@@ -117,7 +117,10 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         return cut
 
     def _choose_grudge(self, view: ClusterView, random: Random) -> Grudge:
-        """Return a grudge of this shape, if possible one that cuts a link which was seen in use."""
+        """Return a grudge of this shape, if possible one that cuts a link which was seen in use.
+
+        For `_LEADER_LINK_SHAPES`, raises `NoTargetError` if traffic was measured and no such grudge is found.
+        """
         random_grudge = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
         if view.active_links is None:
             return random_grudge()
