@@ -147,7 +147,7 @@ class _Exit(NamedTuple):
     immediately: bool = False
 
 
-def _bad_input_errors() -> tuple[type[Exception], ...]:
+def _load_bad_input_errors() -> tuple[type[Exception], ...]:
     """Return the exception types that report bad input. The import is deferred until an exception is raised."""
     from splitbrain.checkers.history.operation import HistoryError
 
@@ -159,7 +159,7 @@ def _run_command_line(arguments: list[str]) -> _Exit:
     terminal = Terminal()
     try:
         code = build_application(arguments)(arguments, prog_name="splitbrain", standalone_mode=False)
-    except _bad_input_errors() as error:
+    except _load_bad_input_errors() as error:
         terminal.error(error.format_message() if isinstance(error, click.ClickException) else str(error))
         return _Exit(exit_codes.BAD_INPUT)
     except EnvironmentFailure as failure:

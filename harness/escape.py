@@ -43,7 +43,7 @@ def markdown(text: str) -> str:
 
 
 def xml(text: str) -> str:
-    """Return the text without characters that XML 1.0 forbids. The XML writer still has to escape markup."""
+    """Replace the characters that XML 1.0 forbids or discourages with `?`. The writer still has to escape markup."""
     return re.sub(_NOT_XML, "?", text)
 
 

@@ -42,7 +42,7 @@ def binomial_cdf(failures: int, runs: int, rate: float) -> float:
         return 0.0
     log_rate, log_rest = math.log(rate), math.log1p(-rate)
     total = math.fsum(
-        math.exp(_log_choose(runs, count) + count * log_rate + (runs - count) * log_rest)
+        math.exp(_compute_log_binomial(runs, count) + count * log_rate + (runs - count) * log_rest)
         for count in range(failures + 1)
     )
     return min(total, 1.0)
@@ -62,6 +62,6 @@ def runs_needed(failures: int, rate: float, confidence: float = 0.95) -> int:
     return high
 
 
-def _log_choose(total: int, count: int) -> float:
+def _compute_log_binomial(total: int, count: int) -> float:
     """Return the natural logarithm of the binomial coefficient, `total` choose `count`."""
     return math.lgamma(total + 1) - math.lgamma(count + 1) - math.lgamma(total - count + 1)

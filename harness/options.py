@@ -247,16 +247,16 @@ def _build_option_table() -> dict[str, Option]:
     rows = {}
     for field in fields:
         kind, *_, row = get_args(field.type)
-        rows[field.name] = replace(row, name=field.name, kind=_scalar_type(kind), default=field.default)
+        rows[field.name] = replace(row, name=field.name, kind=_find_scalar_type(kind), default=field.default)
     return rows
 
 
-def _scalar_type(annotation: object) -> type:
+def _find_scalar_type(annotation: object) -> type:
     """Return the class of the values: `str` of `Word | None`."""
     if get_origin(annotation) is Annotated:
-        return _scalar_type(get_args(annotation)[0])
+        return _find_scalar_type(get_args(annotation)[0])
     members = [member for member in get_args(annotation) if member is not NoneType]
-    return _scalar_type(members[0]) if members else annotation  # type: ignore[return-value]  # what is left is a class
+    return _find_scalar_type(members[0]) if members else annotation  # type: ignore[return-value]  # what is left is a class
 
 
 OPTIONS: Final[Mapping[str, Option]] = _build_option_table()

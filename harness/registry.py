@@ -70,7 +70,7 @@ class OpenRegistry(Registry[type[T]]):
     def require(self, name: str) -> None:
         """Raise `UsageError` if the name cannot refer to any class. Does not execute user code."""
         if name not in self and not self.is_user_code(name) and name not in self.installed:
-            raise self._unknown_name_error(name)
+            raise self._build_unknown_name_error(name)
 
     def find(self, name: str) -> type[T]:
         """Return the class of that name. Raises `UsageError` if there is none, or if it cannot be imported."""
@@ -123,10 +123,10 @@ class OpenRegistry(Registry[type[T]]):
             return getattr(module, attribute) if attribute else self._find_single_class(name, module)
         if name in (installed := self.installed):
             return installed[name].load()
-        raise self._unknown_name_error(name)
+        raise self._build_unknown_name_error(name)
 
     def _find_subclasses(self, module: ModuleType) -> dict[str, object]:
-        """Return the classes that the module defines, by name."""
+        """Return the subclasses of the registry's base class that the module defines, by name."""
         return {
             attribute: value
             for attribute, value in vars(module).items()
@@ -134,14 +134,14 @@ class OpenRegistry(Registry[type[T]]):
         }
 
     def _find_single_class(self, name: str, module: ModuleType) -> object:
-        """Return the one class that the module defines."""
+        """Return the module's only subclass of the base class. Raises `UsageError` if it has none or several."""
         classes = self._find_subclasses(module)
         if len(classes) != 1:
             names = ", ".join(classes) or "none"
             raise self._error(name, f"must define one {self._option}, or be followed by :Class; it has {names}")
         return next(iter(classes.values()))
 
-    def _unknown_name_error(self, name: str) -> UsageError:
+    def _build_unknown_name_error(self, name: str) -> UsageError:
         known = ", ".join([*self, *self.installed])
         return self._error(name, f"must be one of {known}, a file such as kv.py, or package.module:Class")
 

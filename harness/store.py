@@ -166,7 +166,7 @@ def stamp(now: datetime | None = None) -> str:
 def create_run_directory(
     store: Path, name: str, now: datetime | None = None, say: Say = lambda notice: None
 ) -> RunDirectory:
-    """Return a new, empty run directory. Raises `UsageError` if the store is not writable."""
+    """Create an empty run directory, and point the `current` link at it. Raises `UsageError` if it cannot be made."""
     if (store / name).is_symlink():
         raise UsageError(f"{store / name}: a symbolic link; remove it, since nothing is written through one")
     try:
@@ -178,7 +178,10 @@ def create_run_directory(
 
 
 def claim_directory(store: Path, path: Path) -> RunDirectory:
-    """Return the run directory that the user chose. Raises `UsageError` unless it is absent or empty, and writable."""
+    """Return the run directory that the user chose, creating it if necessary.
+
+    Raises `UsageError` unless it is writable, and empty apart from the files that a campaign writes before a run.
+    """
     directory = RunDirectory(store.resolve(), path.resolve())
     if directory.definition.exists():
         raise UsageError(f"--directory {path}: it already contains a run; name an empty or new directory")

@@ -224,7 +224,10 @@ class UnreadableLog(msgspec.Struct, frozen=True):
 
 @contextmanager
 def lock_abandoned_logs() -> Iterator[list[AbandonedLog | UnreadableLog]]:
-    """Yield the undo logs of dead runs, locked until the context ends, together with the unreadable logs."""
+    """Yield the undo logs of dead runs, locked until the context ends, together with the unreadable logs.
+
+    A log without a complete first line is deleted instead, since its run had not done anything yet.
+    """
     descriptors: list[int] = []
     logs: list[AbandonedLog | UnreadableLog] = []
     try:
@@ -233,7 +236,7 @@ def lock_abandoned_logs() -> Iterator[list[AbandonedLog | UnreadableLog]]:
             try:
                 descriptors.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK))
                 _lock(descriptors[-1])
-                reason = _why_untrusted(descriptors[-1])
+                reason = _explain_distrust(descriptors[-1])
                 logs += [UnreadableLog(path, reason)] if reason is not None else _read_log(path)
             except BadRecord as error:
                 logs.append(UnreadableLog(path, error.reason))
@@ -269,7 +272,7 @@ def _list_logs() -> tuple[list[Path], list[AbandonedLog | UnreadableLog]]:
         return [], [UnreadableLog.from_error(directory, error)]
 
 
-def _why_untrusted(descriptor: int) -> str | None:
+def _explain_distrust(descriptor: int) -> str | None:
     """Return why the file cannot be trusted to be from a run of this user; None if it can."""
     status = os.fstat(descriptor)
     if not stat.S_ISREG(status.st_mode):

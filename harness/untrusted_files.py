@@ -80,7 +80,7 @@ def read(path: Path, *, max_bytes: int | None = None, follow: bool = False) -> b
 
     Symbolic links are refused, since no run creates any; `follow` is for paths that the user has named.
     """
-    limit = _size_limit() if max_bytes is None else max_bytes
+    limit = _read_size_limit() if max_bytes is None else max_bytes
     if not follow and not _NO_FOLLOW and (reason := _describe_if_symlink(path)):
         raise BadRecord(path, reason)
     try:
@@ -125,7 +125,7 @@ def decode_with(path: Path, content: bytes, decoder: msgspec.json.Decoder[T]) ->
     """Return the JSON text as decoded by `decoder`, which may accept several types. Raises `BadRecord`."""
     if not content.strip():
         raise BadRecord(path, "empty; its content was truncated")
-    if _nesting_depth(content) > MAX_NESTING:
+    if _measure_nesting_depth(content) > MAX_NESTING:
         raise BadRecord(path, f"nested deeper than {MAX_NESTING} levels")
     try:
         return decoder.decode(content)
@@ -182,7 +182,7 @@ def _describe_if_symlink(path: Path) -> str | None:
     return "a symbolic link" if path.is_symlink() else None
 
 
-def _size_limit() -> int:
+def _read_size_limit() -> int:
     """Return the maximum size of a record in bytes, which an environment variable may override. Raises `UsageError`."""
     setting = os.environ.get(_LIMIT_VARIABLE)
     if setting is None:
@@ -196,8 +196,11 @@ _STRING = rb'(?s)"(?:[^"\\]++|\\.)*+"?'
 _NON_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 
 
-def _nesting_depth(content: bytes) -> int:
-    """Return how deep brackets outside strings are nested, up to just beyond the limit."""
+def _measure_nesting_depth(content: bytes) -> int:
+    """Return how deep brackets outside strings are nested, up to just beyond the limit.
+
+    As a shortcut, return 0 if there are too few brackets to exceed the limit.
+    """
     if content.count(b"[") + content.count(b"{") <= MAX_NESTING:
         return 0
     depth = deepest = 0

@@ -18,7 +18,7 @@ _VERSION_FILE = Path(__file__).with_name("VERSION")
 
 def _detect_version() -> str:
     """Return the version of the running code: from git in a checkout, else from the file written at build time."""
-    if (commit := _last_commit()) is not None:
+    if (commit := _read_last_commit()) is not None:
         return _format_version(*commit)
     return _VERSION_FILE.read_text() if _VERSION_FILE.exists() else f"{_NEXT_RELEASE}.dev0"
 
@@ -28,7 +28,7 @@ def version_to_build() -> str:
 
     If there is no commit, or the checkout is dirty, the version has the modification time of the newest file.
     """
-    seconds, commit = _last_commit() or (0, "")
+    seconds, commit = _read_last_commit() or (0, "")
     if not commit or commit.endswith(".dirty"):
         files = (file for name in _PACKAGED_PATHS for file in [_ROOT / name, *(_ROOT / name).rglob("*")])
         newest = max(file.stat().st_mtime for file in files if file.is_file() and "__pycache__" not in file.parts)
@@ -42,7 +42,7 @@ def _format_version(seconds: int, commit: str) -> str:
     return f"{_NEXT_RELEASE}.dev{stamp}+g{commit}" if commit else f"{_NEXT_RELEASE}.dev{stamp}"
 
 
-def _last_commit() -> tuple[int, str] | None:
+def _read_last_commit() -> tuple[int, str] | None:
     """Return the time and short hash of HEAD, such as `1a2b3c4`, or `1a2b3c4.dirty` if files have been modified.
 
     Return None if this is not a git checkout, or if git fails.

@@ -162,7 +162,10 @@ def unpack_run(packed: bytes) -> RemoteRun:
 
 
 def _fetch_run(task: Task, future: Future, client: Client) -> Row:
-    """Write the files of a finished task to its directory, the row last, and return the row."""
+    """Write the files of a finished task to its directory, the row last, and return the row.
+
+    A task that raised an exception on its worker is recorded as a crash.
+    """
     # If the worker that holds the result was lost, this blocks until another worker has repeated the run.
     with _translate_scheduler_errors(client):
         error = future.exception()

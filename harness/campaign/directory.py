@@ -163,7 +163,10 @@ class CampaignDirectory:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Hold the campaign's lock, which the kernel releases however this process ends."""
+        """Hold the campaign's lock, which the kernel releases however this process ends.
+
+        Does not wait: raises `UsageError` if the lock is already held, or if its file cannot be opened.
+        """
         path = self.path / "lock"
         try:
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, 0o644)

@@ -148,7 +148,7 @@ class Baseline(msgspec.Struct, frozen=True):
         used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
         distinct = {(row.cell, row.spellings): row for row in rows}.values()
         tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))]
-        return sorted(set(tested) - used, key=_sort_key)
+        return sorted(set(tested) - used, key=_build_sort_key)
 
 
 EMPTY_BASELINE = Baseline(SCHEMA, every_check=True)
@@ -192,7 +192,7 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
             replaced.update(entry for entry in matches if entry.is_legacy)
     unchanged = [entry for entry in previous.failures if entry not in replaced]
     distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
-    baseline = Baseline(SCHEMA, sorted(distinct.values(), key=_sort_key), every_check=True)
+    baseline = Baseline(SCHEMA, sorted(distinct.values(), key=_build_sort_key), every_check=True)
     try:
         save(path, baseline)
     except EnvironmentFailure as failure:
@@ -200,5 +200,5 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
     return baseline
 
 
-def _sort_key(entry: AcceptedFailure) -> tuple[Signature, str, bool]:
+def _build_sort_key(entry: AcceptedFailure) -> tuple[Signature, str, bool]:
     return entry.signature, str(entry.scope), entry.legacy

@@ -62,9 +62,9 @@ class _OptionValidator:
         return no_info_after_validator_function(self._validate, handler(source))
 
     def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
-        return {**handler(core), **self._schema_constraints()}
+        return {**handler(core), **self._build_schema_constraints()}
 
-    def _schema_constraints(self) -> dict[str, Any]:
+    def _build_schema_constraints(self) -> dict[str, Any]:
         """Return the JSON Schema keywords for the option's choices or range."""
         if self._option.choices:
             return {"enum": list(self._option.choices)}

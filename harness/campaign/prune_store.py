@@ -150,7 +150,10 @@ def prune_store(
 
 
 class _Pruner:
-    """Deletes files from a store, or simulates that in a dry run, and tracks the store's size."""
+    """Deletes files from a store, or simulates that in a dry run, and tracks the store's size.
+
+    The constructor already removes the drafts of killed merges, and completes interrupted deletions.
+    """
 
     def __init__(self, store: Path, say: Say, dry_run: bool) -> None:
         self._store, self._notify, self._dry_run = store, say, dry_run
@@ -170,7 +173,7 @@ class _Pruner:
 
     @property
     def reduced_count(self) -> int:
-        """The number of distinct runs that have had files deleted."""
+        """The number of distinct runs that have had files deleted, except those that were then removed entirely."""
         return len({row.run for rows in self._reduced_rows.values() for row in rows})
 
     def exceeds(self, max_bytes: float) -> bool:
@@ -352,7 +355,7 @@ class _Pruner:
 
     def measure_paths(self, paths: Iterable[Path]) -> int:
         """Return the bytes that deleting exactly these paths frees."""
-        return sum(_bytes_on_disk(path.lstat()) for path in paths if str(path) not in self._deleted_paths)
+        return sum(_count_bytes_on_disk(path.lstat()) for path in paths if str(path) not in self._deleted_paths)
 
     def _measure_tree(self, root: str, excluded: Collection[str] = ()) -> int:
         """Return the bytes that a file or a directory takes."""
@@ -361,13 +364,13 @@ class _Pruner:
             if (path := paths.pop()) not in self._deleted_paths and path not in excluded:
                 with suppress(OSError):  # a running test has just removed the file
                     status = (self._catalogue_status if path == self._catalogue_file else None) or os.lstat(path)
-                    total += _bytes_on_disk(status)
+                    total += _count_bytes_on_disk(status)
                     if stat.S_ISDIR(status.st_mode):
                         paths += [f"{path}/{name}" for name in os.listdir(path)]
         return total
 
 
-def _bytes_on_disk(status: os.stat_result) -> int:
+def _count_bytes_on_disk(status: os.stat_result) -> int:
     """Return the size in whole blocks, as du(1) counts them."""
     return max(status.st_blocks * 512, status.st_size)
 

@@ -59,7 +59,10 @@ def _find_shrinkable_failures(campaign: CampaignDirectory, baseline: Baseline) -
 
 
 def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:
-    """Shrink one run, and return the CPU seconds that it took."""
+    """Shrink one run into its `SHRUNK` subdirectory, replacing any earlier attempt.
+
+    Return the CPU seconds that it took, or all of `budget_s` if there is no shrunk run.
+    """
     shrunk_directory, cell = run / SHRUNK, failure.example.cell
     _delete_shrunk(shrunk_directory)
     arguments = ["shrink", str(run), "--directory", str(shrunk_directory), "--budget", str(budget_s)]
@@ -89,7 +92,10 @@ def _delete_shrunk(directory: Path) -> None:
 
 
 def _run_splitbrain(arguments: Sequence[str], wall_s: float, memory_mb: int) -> str:
-    """Run `splitbrain`, and return the last line of its standard error. On timeout, it saves its progress and exits."""
+    """Run `splitbrain`, and return the last line of its standard error.
+
+    After `wall_s`, the process gets SIGTERM, on which `splitbrain shrink` saves its progress and exits.
+    """
     children = ChildProcesses()
     with tempfile.NamedTemporaryFile() as output:
         process = children.start(arguments, memory_mb, Path(output.name))

@@ -148,7 +148,10 @@ def _parse_axes(flag_values: Mapping[str, Any]) -> dict[str, Any]:
 def _create_gate_runner(
     gate_options: GateOptions, is_enabled: bool, options: dict[str, Any], terminal: Terminal
 ) -> GateRunner | None:
-    """Return the gate runner if `--gate` is enabled, and add the gate's settings to the overrides in `options`."""
+    """With `--gate`, return the gate runner and add the gate's settings to the overrides in `options`.
+
+    Without it, return None, or raise `UsageError` if any option of the gate was given.
+    """
     if not is_enabled:
         if gate_options.flags:
             raise UsageError(f"{', '.join(gate_options.flags)}: only with --gate")
@@ -260,7 +263,10 @@ def _run_campaign(
     gate_runner: GateRunner | None,
     terminal: Terminal,
 ) -> Summary:
-    """Run the campaign and return its summary."""
+    """Run the campaign under its lock, shrink its new failures, write its reports, and return its summary.
+
+    If the campaign is interrupted, or its environment fails after a run has started, print the command that resumes it.
+    """
     from splitbrain.harness.campaign.known_failures import EMPTY_BASELINE
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images

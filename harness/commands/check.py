@@ -163,7 +163,10 @@ def check_command(
 
 
 def _report_results(results: Sequence[FileResult], graph: Path | None, as_json: bool) -> Verdict:
-    """Print the results and return the overall verdict. Raises UsageError if a file could not be checked."""
+    """Print the results, write the drawing for `--graph`, and return the overall verdict.
+
+    Raises UsageError afterwards if a file could not be checked.
+    """
     verdict = checkers.merge(result.verdict for result in results if isinstance(result.verdict, Verdict))
     terminal = Terminal(as_json)
     if as_json:
@@ -206,7 +209,7 @@ def _check_all(requests: Sequence[FileCheck]) -> list[FileResult]:
         return [_check_with_deadline(requests[0])]
     if not hasattr(os, "fork"):  # as on Windows
         return [_check_catching_errors(request) for request in requests]
-    smallest_first = sorted(requests, key=lambda request: _file_size(request.path))
+    smallest_first = sorted(requests, key=lambda request: _read_file_size(request.path))
     results: dict[Path, FileResult] = {}
     remaining = smallest_first
     while remaining:
@@ -240,7 +243,7 @@ def _check_in_processes(requests: Sequence[FileCheck]) -> dict[Path, FileResult]
     return {path: future.result() for path, future in futures.items() if future.exception() is None}
 
 
-def _file_size(path: Path) -> int:
+def _read_file_size(path: Path) -> int:
     """Return the size of a file, or 0 if it cannot be read, which is reported later."""
     try:
         return Path(resolve_history_path(path)).stat().st_size

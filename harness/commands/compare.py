@@ -14,7 +14,7 @@ from splitbrain.harness.commands.console.command_builder import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.escape import short
 
-if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
+if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.audit import Audit
 
 

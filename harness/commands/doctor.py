@@ -104,11 +104,11 @@ def _diagnose(check: Requirement) -> Diagnosis:
 # -- probes
 
 
-def _python_version() -> str:
+def _probe_python() -> str:
     return platform.python_version()
 
 
-def _package_version(name: str) -> str:
+def _probe_package(name: str) -> str:
     try:
         return version(name)
     except PackageNotFoundError as error:
@@ -120,10 +120,10 @@ def _probe_program(name: str, *arguments: str) -> str:
     path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
     if path is None:
         raise Missing("not installed")
-    return _first_output_line(path, *arguments) if arguments else path
+    return _read_first_output_line(path, *arguments) if arguments else path
 
 
-def _first_output_line(*command: str) -> str:
+def _read_first_output_line(*command: str) -> str:
     """Return the first line that the command prints. Raises `Missing` if it fails."""
     result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     lines = (result.stdout.strip() or result.stderr.strip()).splitlines() or [""]
@@ -201,7 +201,7 @@ def _query_engine(description: str, work: Callable[[DockerClient], str]) -> str:
     return asyncio.run(_require_engine().call(description, work, _TIMEOUT_S))
 
 
-def _engine_version() -> str:
+def _probe_engine() -> str:
     def ask(client: DockerClient) -> str:
         reply = client.version()
         return f"engine {reply['Version']}, API {reply['ApiVersion']}"
@@ -210,7 +210,7 @@ def _engine_version() -> str:
 
 
 def _find_node_image(client: DockerClient) -> str:
-    """Return the name of the node image."""
+    """Return the name of the node image. Raises `Missing` if it has not been built."""
     for image in client.images.list(name=NODE_IMAGE):
         return str(image.tags[0])
     raise Missing("not built yet")
@@ -235,9 +235,9 @@ def _probe_net_admin() -> str:
 
 
 CHECKS = (
-    Requirement("Python", "everything", "install Python 3.11 or newer", _python_version),
-    Requirement("Docker SDK", "--env docker", "pip install docker", partial(_package_version, "docker")),
-    Requirement("Docker Engine", "--env docker", f"start one, or {_APT_INSTALL} docker.io", _engine_version),
+    Requirement("Python", "everything", "install Python 3.11 or newer", _probe_python),
+    Requirement("Docker SDK", "--env docker", "pip install docker", partial(_probe_package, "docker")),
+    Requirement("Docker Engine", "--env docker", f"start one, or {_APT_INSTALL} docker.io", _probe_engine),
     Requirement(
         "node image", "--env docker", "the first run builds it", lambda: _query_engine("list images", _find_node_image)
     ),
@@ -276,7 +276,7 @@ CHECKS = (
         partial(_probe_program, "ssh", "-V"),
     ),
     Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _probe_free_disk),
-    Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_package_version, "kazoo")),
-    Requirement("nats-py", "--system nats", "pip install nats-py", partial(_package_version, "nats-py")),
-    Requirement("numba", "fast checking of long histories", "pip install numba", partial(_package_version, "numba")),
+    Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_probe_package, "kazoo")),
+    Requirement("nats-py", "--system nats", "pip install nats-py", partial(_probe_package, "nats-py")),
+    Requirement("numba", "fast checking of long histories", "pip install numba", partial(_probe_package, "numba")),
 )

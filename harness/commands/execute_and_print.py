@@ -49,7 +49,10 @@ _KILLED_EXIT_CODES = (128 + signal.SIGTERM, 128 + signal.SIGHUP)
 
 
 def execute(test: Test, directory: RunDirectory, terminal: Terminal) -> Results:
-    """Run the test with a progress bar and return its results. For `local`, call `enter_namespace` first."""
+    """Run the test with a progress bar and return its results. For `local`, call `enter_namespace` first.
+
+    An interrupted run leaves the marker file `INTERRUPTED` in its directory.
+    """
 
     def watch(environment: Environment) -> AbstractContextManager[None]:
         return terminal.progress(f"{test.name}, seed {test.seed}", test.time_limit_s, environment.now_ns)

@@ -64,10 +64,10 @@ def write_test(pytest: Path, text: str) -> str:
             file.write(text)
     except OSError as error:
         raise UsageError(f"--pytest {pytest}: {error.strerror}; name a new file in an existing directory") from error
-    return f"wrote {pytest}; run it with: pytest {escape.shell(_as_argument(pytest))}"
+    return f"wrote {pytest}; run it with: pytest {escape.shell(_format_path_argument(pytest))}"
 
 
-def _as_argument(path: Path) -> str:
+def _format_path_argument(path: Path) -> str:
     """Return the path in a form that cannot be mistaken for a command-line option."""
     return f"./{path}" if str(path).startswith("-") else str(path)
 

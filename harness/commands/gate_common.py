@@ -20,7 +20,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell
 from splitbrain.harness.store import replace_file
 
-if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
+if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.directory import CampaignDirectory
     from splitbrain.harness.campaign.gate import GateDecision
     from splitbrain.harness.campaign.known_failures import Baseline
@@ -68,9 +68,13 @@ class GateOptions:
     @property
     def settings(self) -> dict[str, Any]:
         """The settings of `[gate]` in a plan that these options replace."""
-        coverage = self._specified_values(_COVERAGE_OPTIONS)
+        coverage = self._get_specified_values(_COVERAGE_OPTIONS)
         thresholds = {"thresholds": self.threshold} if self.threshold else {}
-        return {**self._specified_values(_RATE_OPTIONS), **thresholds, **({"coverage": coverage} if coverage else {})}
+        return {
+            **self._get_specified_values(_RATE_OPTIONS),
+            **thresholds,
+            **({"coverage": coverage} if coverage else {}),
+        }
 
     @property
     def flags(self) -> list[str]:
@@ -78,7 +82,7 @@ class GateOptions:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
         return [f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, [])]
 
-    def _specified_values(self, names: Sequence[str]) -> dict[str, Any]:
+    def _get_specified_values(self, names: Sequence[str]) -> dict[str, Any]:
         """Return the values of the named options that are not None."""
         return {name: value for name in names if (value := getattr(self, name)) is not None}
 
@@ -111,7 +115,10 @@ class GateRunner:
         )
 
     def remove_reports(self) -> None:
-        """Remove old reports of the requested kinds, which would be mistaken for new ones if the gate never ran."""
+        """Remove old reports of the requested kinds from the directory `--to`. Does nothing without that option.
+
+        They would be mistaken for new ones if the gate never ran.
+        """
         if (to := self._options.to) is not None:
             for kind in self._reports:
                 pattern = re.escape(REPORTS[kind]).replace("1", r"\d+")
@@ -119,18 +126,18 @@ class GateRunner:
                     self._terminal.best_effort(str(path), path.unlink)
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
-        """Return the decision on the campaign by these settings."""
+        """Audit the campaign, evaluate `gate` on its runs, print any notices, and return the result."""
         from splitbrain.harness.campaign.audit import audit_campaign
         from splitbrain.harness.campaign.gate import evaluate_gate
 
         records = audit_campaign(campaign)
         decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
-        notices = [*self._baseline_warnings(campaign), *decision.notices]
+        notices = [*self._list_baseline_warnings(campaign), *decision.notices]
         for notice in notices:
             self._terminal.say(notice)
         return GateResult(campaign, records.rows, msgspec.structs.replace(decision, notices=notices))
 
-    def _baseline_warnings(self, campaign: CampaignDirectory) -> list[str]:
+    def _list_baseline_warnings(self, campaign: CampaignDirectory) -> list[str]:
         """Return a warning if the baseline could hide new failures, with the command that rewrites it."""
         path, entries = self._options.baseline, self.accepted.failures
         unscoped, legacy = sum(entry.scope is None for entry in entries), sum(entry.legacy for entry in entries)
@@ -225,7 +232,10 @@ def _parse_reports(text: str | None) -> list[str]:
 
 
 def _require_writable(baseline: Path | None, to: Path | None) -> None:
-    """Raise `UsageError` before anything is decided if a file could not be written."""
+    """Create the directory `to`. Raises `UsageError` if that fails, or if `baseline` is no file in a directory.
+
+    This rejects bad paths before anything is decided.
+    """
     if baseline is not None and (baseline.is_dir() or not baseline.parent.is_dir()):
         raise UsageError(f"--write-baseline {baseline}: no such directory; name a writable file")
     if to is not None:

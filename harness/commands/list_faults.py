@@ -29,7 +29,7 @@ def nemesis_command(
     terminal = Terminal()
     titles = ("fault", "description", "options", "environments", "requires", "evidence")
     terminal.table(
-        titles, [_table_cells(_describe_fault(fault)) for fault in FAULTS.values()], piped_width=_PIPED_WIDTH
+        titles, [_format_table_row(_describe_fault(fault)) for fault in FAULTS.values()], piped_width=_PIPED_WIDTH
     )
     terminal.lines(["", "targets"], style="bold")
     terminal.lines(f"  {target:<15}{meaning}" for target, meaning in TARGET_DESCRIPTIONS.items())
@@ -47,7 +47,7 @@ class _FaultListing(msgspec.Struct):
     may_break: str
 
 
-def _table_cells(row: _FaultListing) -> tuple[Cell, ...]:
+def _format_table_row(row: _FaultListing) -> tuple[Cell, ...]:
     options = (*row.choices, *([" ".join(row.parameters)] if row.parameters else []))
     return (row.fault, row.does, options, ", ".join(row.environments), row.needs, row.proof)
 

@@ -184,10 +184,10 @@ class Replay:
         if len(self.runs) == 1:
             directory, results = self.runs[0]
             print_results(self._build_test(0), results, directory, self.terminal)
-        self.terminal.lines(self._digest_lines())
+        self.terminal.lines(self._render_digest_lines())
         self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}")
 
-    def _digest_lines(self) -> list[str]:
+    def _render_digest_lines(self) -> list[str]:
         """Return lines that compare the first replay's digest with the recorded one, and show any difference."""
         if self.matches_recording is None:
             return []

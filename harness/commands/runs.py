@@ -12,7 +12,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.parse_time import parse_time
 
-if TYPE_CHECKING:  # imported when needed, since every run of a campaign loads this file
+if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.stored_runs.row import Row
 
 

@@ -32,6 +32,11 @@ def show_command(
 
 
 def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:
+    """Print a campaign's stored report, or with `--json` its summary, followed by its missing runs.
+
+    `path` is the directory that `text` names, if any. Raises `UsageError` if there is no such campaign, or if it has
+    not ended or has no report.
+    """
     from splitbrain.harness import untrusted_files
     from splitbrain.harness.campaign.audit import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns

@@ -36,13 +36,13 @@ _CLIENTS = 6
 _NAME_WIDTH = 10
 
 
-def _shared_parameters() -> Mapping[str, Parameter]:
+def _select_shared_parameters() -> Mapping[str, Parameter]:
     """Return the options of `splitbrain run` that also apply to a smoke test."""
     shared = {name: parameter for name, parameter in option_parameters().items() if name not in _EXCLUDED_OPTIONS}
     return {**shared, "nodes": shared["nodes"].replace(default=_NODES)}
 
 
-@with_parameters(_shared_parameters())
+@with_parameters(_select_shared_parameters())
 def try_command(
     options: dict[str, Any],
     *,
@@ -84,7 +84,7 @@ def try_command(
             directory,
             print_finding,
         )
-    code = _exit_code(findings)
+    code = _choose_exit_code(findings)
     if json:
         terminal.document({"system": system_class.name, "right": code == exit_codes.VALID, "steps": findings})
     else:
@@ -109,7 +109,7 @@ def _choose_real_environment(name: str, has_image: bool) -> str:
     raise UsageError(f"a smoke test needs real nodes: {details}")
 
 
-def _exit_code(findings: Sequence[Finding]) -> int:
+def _choose_exit_code(findings: Sequence[Finding]) -> int:
     """Return the exit code: invalid if a step failed, else unknown if a step was skipped, else valid."""
     outcomes = {finding.outcome for finding in findings}
     if Outcome.CHANGE in outcomes:

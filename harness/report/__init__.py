@@ -1,1 +1,1 @@
-"""Reports: results as text, Markdown, JUnit XML, annotations and regression tests."""
+"""Reports: results as text, HTML, images, Markdown, JUnit XML, annotations and regression tests."""

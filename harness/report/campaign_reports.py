@@ -38,8 +38,8 @@ def render_campaign_report(
 ) -> str:
     """Render the Markdown report on a campaign's rows.
 
-    `previous` has the rows of the preceding campaign, and `history` has all rows of the store, including `rows`. A
-    failure is known if any earlier row has it.
+    `previous` has the rows of the preceding campaign. `history` has the store's rows in the cells of both campaigns,
+    including `rows`. A failure is known if any earlier row in `history` has it.
     """
     began = min((row.began for row in rows), default=0.0)
     comparison = compare_campaigns([row for row in history if row.began < began], rows)

@@ -21,7 +21,10 @@ _MAX_DETAIL_LINES = 40
 
 
 def explain_failures(store: Path, failures: Iterable[FailureGroup]) -> dict[int, list[str]]:
-    """Return the lines that explain each failure, numbered from 1: its shrunk run, or else its timeline and details."""
+    """Return the lines that explain each of the first `MAX_EXAMPLES` failures, by its number, counted from 1.
+
+    The lines are the details and the timeline, from the shrunk run if there is one. A failure with neither is omitted.
+    """
     explanations = (
         _explain_run(store / failure.example.run, failure.signature) for failure in islice(failures, MAX_EXAMPLES)
     )
@@ -44,7 +47,7 @@ def _read_check_details(run: Path, signature: Signature | None) -> list[str]:
 
 
 def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) -> list[Path]:
-    """Write an image of each example as `failure-1.png`, and so on, and return the files.
+    """Write an image of each of the first `MAX_EXAMPLES` failures as `failure-1.png` and so on, and return the files.
 
     Raises `UsageError` without matplotlib, `HistoryError` if a run cannot be read.
     """

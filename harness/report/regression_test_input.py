@@ -29,7 +29,10 @@ class ExportedHistory(NamedTuple):
 
 
 def choose_history(violation: Violation, budget: Budget) -> ExportedHistory | None:
-    """Return the shortest candidate that shows the violation; None if its model is not a built-in one."""
+    """Return the first candidate that its model rejects within the budget, trying the counterexample first.
+
+    Return None if there is none, as when the violation's model is not a built-in one.
+    """
     for candidate in _generate_candidates(violation):
         history = History(sorted(candidate.operations, key=lambda op: op.call_rank), "history")
         if check(history, candidate.model, budget=budget).verdict is Verdict.INVALID:

@@ -49,7 +49,7 @@ def render(test: Test, results: Results, run: Path) -> str:
     details = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
     # The detail of the invariants already lists all that are violated.
     further = [other.reason for name, check in results.checks.items() if name != "invariants" for other in check.others]
-    return _join_lines([*timeline, *details, *_summary_lines(test, results, run, further)], results)
+    return _join_lines([*timeline, *details, *_render_summary(test, results, run, further)], results)
 
 
 def render_screen(test: Test, results: Results, run: Path) -> str:
@@ -61,7 +61,7 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     if len(further) > _MAX_FURTHER_FAILURES:
         shown = _MAX_FURTHER_FAILURES - 1
         further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
-    summary = _summary_lines(test, results, run, further)
+    summary = _render_summary(test, results, run, further)
     details = [
         line
         for name, check in results.checks.items()
@@ -70,7 +70,7 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     ]
     free_lines = SCREEN_LINES - len(summary) - 1
     details = _omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
-    timeline = _short_timeline_lines(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
+    timeline = _render_short_timeline(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
     return _join_lines([*timeline, *details, *summary], results)
 
 
@@ -82,7 +82,7 @@ def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
     return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
 
 
-def _short_timeline_lines(run: Path, max_lines: int) -> list[str]:
+def _render_short_timeline(run: Path, max_lines: int) -> list[str]:
     """Return the timeline in at most `max_lines`, title included.
 
     Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
@@ -110,10 +110,10 @@ def _join_lines(lines: Sequence[str], results: Results) -> str:
     return "\n".join([*map(escape.terminal, lines), verdict_line(results)])
 
 
-def _summary_lines(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
+def _render_summary(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
     """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are."""
     lines = [
-        *_count_lines(results),
+        *_render_counts(results),
         *check_lines(results.checks, results.reason),
         *(f"also found     {reason}" for reason in further_failures),
         f"run directory  {run}",
@@ -155,7 +155,7 @@ def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:
     ]
 
 
-def _count_lines(results: Results) -> list[str]:
+def _render_counts(results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, and the faults that were skipped."""
     operations = results.operations
     counts = Counter(row.fault for row in results.faults)

@@ -84,7 +84,12 @@ def check_raft_invariants(traces: Path, nodes: Sequence[Node]) -> Check:
 
 
 def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
-    """Check liveness: whether the healed cluster became healthy and served every key."""
+    """Check liveness: whether the healed cluster became healthy and served every key.
+
+    The check also fails if keys were not served under lasting faults, or if the cluster stalled while no fault was
+    active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
+    healed.
+    """
     if findings.failure is not None:
         return Check(Verdict.UNKNOWN, f"the run was aborted: {findings.failure}")
     for fault in recorded_faults(events):
@@ -103,17 +108,17 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
     if findings.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _failed_liveness_check(lasting_fault_violation(findings.unserved_under_lasting_faults, limit_s, lasting))
+        return _build_liveness_check(lasting_fault_violation(findings.unserved_under_lasting_faults, limit_s, lasting))
     if findings.unserved is None:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     last_event = "fault was healed" if test.nemesis else "operation"
     if findings.unrecovered is not None:
-        return _failed_liveness_check(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last_event))
+        return _build_liveness_check(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last_event))
     if findings.unserved:
-        return _failed_liveness_check(unserved_violation(findings.unserved, limit_s, last_event))
+        return _build_liveness_check(unserved_violation(findings.unserved, limit_s, last_event))
     workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
     if stall_limit_s is not None and (stall := find_first_stall(events, workload.reads, stall_limit_s)):
-        return _failed_liveness_check(stall_violation(stall, stall_limit_s))
+        return _build_liveness_check(stall_violation(stall, stall_limit_s))
     return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
 
 
@@ -131,15 +136,16 @@ def add_lease_caveat(check: Check) -> Check:
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _failed_liveness_check(*failures: LivenessViolation) -> Check:
+def _build_liveness_check(*failures: LivenessViolation) -> Check:
     return failed_check([Failure(failure.sentence, "", failure) for failure in failures])
 
 
 def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
     """Check that each kind of operation was answered at least once, like Jepsen's `stats` checker.
 
-    The verdict is also unknown if updates never overlapped. Either way the system was not really tested, so broken
-    clients cannot produce a valid run.
+    Otherwise the verdict is unknown, as it is if a client blocked all others or many updates never overlapped. In each
+    case the system was not really tested, so broken clients cannot produce a valid run. A test with scripted operations
+    needs only one answer.
     """
     attempts = Counter(event.f for event in events if event.type == "invoke")
     answered = {event.f for event in events if event.type == "ok" or event.error in ANSWERS}

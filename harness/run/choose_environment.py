@@ -92,7 +92,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
 
         return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
     if not system.supports_simulation:
-        raise _cannot_simulate_error(system)
+        raise _build_cannot_simulate_error(system)
     return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))
 
 
@@ -100,12 +100,12 @@ def require_possible(test: Test) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
     system = SYSTEMS.find(test.system)
     if test.environment == SimEnvironment.name and not system.supports_simulation:
-        raise _cannot_simulate_error(system)
+        raise _build_cannot_simulate_error(system)
     if test.environment == "ssh":
         ssh_access(test)
 
 
-def _cannot_simulate_error(system: System | type[System]) -> UsageError:
+def _build_cannot_simulate_error(system: System | type[System]) -> UsageError:
     return UsageError(f"--env sim: {system.name} has no simulated node; choose docker, local or ssh")
 
 

@@ -39,7 +39,7 @@ class Difference(msgspec.Struct, frozen=True):
 def first_difference(recorded: Path, replayed: Path) -> Difference | None:
     """Return the first difference between two run directories, in their histories or else in their nodes' traces.
 
-    None if there is none, or if there is no recorded history.
+    None if there is none. Only files that the recorded run has are compared.
     """
     names = [HISTORY, *sorted(str(file.relative_to(recorded)) for file in recorded.glob("*/trace.jsonl"))]
     for name in names:
@@ -57,10 +57,12 @@ def have_same_history(recorded: Path, replayed: Path) -> bool:
     if not all(map(_is_regular_file, histories)):
         return False
     with histories[0].open("rb") as old, histories[1].open("rb") as new:
-        return all(old_line == new_line for old_line, new_line in zip_longest(_client_lines(old), _client_lines(new)))
+        return all(
+            old_line == new_line for old_line, new_line in zip_longest(_read_client_lines(old), _read_client_lines(new))
+        )
 
 
-def _client_lines(file: BinaryIO) -> Iterator[bytes]:
+def _read_client_lines(file: BinaryIO) -> Iterator[bytes]:
     """Iterate over the events of clients, without their indexes, which count those of the nemesis as well."""
     return (line.partition(b",")[2] for line in _read_lines(file) if b'"process":"nemesis"' not in line)
 

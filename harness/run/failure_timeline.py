@@ -52,21 +52,21 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
     results, check = read_results(run), signature.checker if signature else None
     if results is None or (violation := _find_violation(results.with_failure_first(signature), check)) is None:
         return []
-    violation_entry = _violation_entry(violation, results.origin)
+    violation_entry = _build_violation_entry(violation, results.origin)
     end_s = math.inf if violation_entry is None else violation_entry.time_s
-    operations = [entry for entry in _operation_entries(run, violation.window) if entry.time_s <= end_s]
-    entries = sorted([*_context_entries(run, results, end_s), *operations], key=lambda entry: entry.time_s)
+    operations = [entry for entry in _build_operation_entries(run, violation.window) if entry.time_s <= end_s]
+    entries = sorted([*_build_context_entries(run, results, end_s), *operations], key=lambda entry: entry.time_s)
     return [*entries, violation_entry] if violation_entry else entries
 
 
 def violation_s(results: SavedResults, check: str) -> float | None:
     """Return the time of that check's violation, or None if it has no time, as with a failure to recover."""
     violation = _find_violation(results, check)
-    entry = violation and _violation_entry(violation, results.origin)
+    entry = violation and _build_violation_entry(violation, results.origin)
     return entry.time_s if entry else None
 
 
-def _seconds(time_ns: float) -> float:
+def _to_seconds(time_ns: float) -> float:
     """Convert nanoseconds to seconds, clamping untrusted values so that they cannot overflow."""
     return max(-MAX_INTEGER, min(time_ns, MAX_INTEGER)) / 1e9  # a file may have integers that no float holds
 
@@ -103,7 +103,7 @@ def _find_violation(results: SavedResults, check: str | None) -> _Violation | No
     return None
 
 
-def _violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEntry | None:
+def _build_violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEntry | None:
     """Return the entry for the violation itself, at the time of its latest evidence. None if it has no time."""
     if violation.invariants:
         first = violation.invariants[0]
@@ -118,7 +118,7 @@ def _violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEn
 # -- operations --------------------------------------------------------------------------------------------------------
 
 
-def _operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineEntry]:
+def _build_operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineEntry]:
     """Yield the operations of the counterexample, and all other operations if the test is a short script."""
     test = read_test(run)
     evidence = {(op.process, op.call_time): op for op in window[-_MAX_OPERATIONS:]}
@@ -126,10 +126,10 @@ def _operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineE
     for op_id, op in (scripted | evidence).items():
         if op.call_time is not None:
             latency = (
-                "no answer" if op.return_time is None else f"{_seconds(op.return_time - op.call_time) * 1e3:.1f} ms"
+                "no answer" if op.return_time is None else f"{_to_seconds(op.return_time - op.call_time) * 1e3:.1f} ms"
             )
             text = f"{short(op.text)}  ({_describe_first_node(op.process, test)}{latency})"
-            yield TimelineEntry(_seconds(op.call_time), "operation", text, op_id in evidence)
+            yield TimelineEntry(_to_seconds(op.call_time), "operation", text, op_id in evidence)
 
 
 def _read_scripted_operations(run: Path, test: SavedTest) -> list[_Call]:
@@ -154,9 +154,12 @@ def _describe_first_node(process: Process, test: SavedTest) -> str:
 # -- faults and nodes --------------------------------------------------------------------------------------------------
 
 
-def _context_entries(run: Path, results: SavedResults, end_s: float) -> list[TimelineEntry]:
+def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> list[TimelineEntry]:
     """Return the latest fault and node events up to `end_s`, and earlier faults that were still active."""
-    spans = [*_fault_entries(results), *((entry, -math.inf) for entry in _node_entries(run, results.origin))]
+    spans = [
+        *_build_fault_entries(results),
+        *((entry, -math.inf) for entry in _build_node_entries(run, results.origin)),
+    ]
     spans = sorted((span for span in spans if span[0].time_s <= end_s), key=lambda span: span[0].time_s)
     earlier, last = spans[:-_MAX_CONTEXT_ENTRIES], [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
     still_active = [entry for entry, until_s in earlier if until_s >= last[0].time_s][-_MAX_CONTEXT_ENTRIES:]
@@ -165,7 +168,7 @@ def _context_entries(run: Path, results: SavedResults, end_s: float) -> list[Tim
     return [*still_active, *last]
 
 
-def _fault_entries(results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
+def _build_fault_entries(results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
     """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant."""
     for row in results.fault_rows:
         text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
@@ -191,7 +194,7 @@ class _TraceEvent(msgspec.Struct, frozen=True):
 
     def time_s(self, origin: Origin | None) -> float:
         """Return the event's time in seconds since the run began."""
-        return _seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
+        return _to_seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
 
     def text(self) -> str | None:
         """Describe the event as a phrase that follows the node's name, or return None if timelines omit it."""
@@ -225,7 +228,7 @@ def _read_notable_events(trace: Path) -> Iterator[_TraceEvent]:
         yield from filter(None, map(_parse_trace_event, filter(is_rare, lines)))
 
 
-def _node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
+def _build_node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
     """Yield an entry for each notable trace event, except first boots and events timed by another machine's clock."""
     for trace in node_files(run, "trace.jsonl"):
         for index, record in enumerate(_read_notable_events(trace)):

@@ -72,7 +72,7 @@ def _describe_failures(result: Result, history: History, search: _SearchContext)
             is_complete &= is_part_complete
     except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
         is_complete = False
-    return failed_check(failures or [_first_failure(result, history)], legacy, is_complete)
+    return failed_check(failures or [_build_first_failure(result, history)], legacy, is_complete)
 
 
 def _find_failures(result: Result, history: History, search: _SearchContext) -> Iterator[tuple[list[Failure], bool]]:
@@ -93,7 +93,7 @@ def _find_failures(result: Result, history: History, search: _SearchContext) -> 
     if result.anomaly is not None:
         yield _find_anomalies(result, history, search)
     elif result.verdict is Verdict.INVALID:
-        yield [_first_failure(result, history)], False  # the user's own checker does not say where it stopped
+        yield [_build_first_failure(result, history)], False  # the user's own checker does not say where it stopped
     else:
         yield [], result.verdict is Verdict.VALID
 
@@ -120,16 +120,18 @@ def _find_anomalies(result: Result, history: History, search: _SearchContext) ->
         for anomaly in forbidden[1:]
     ]
     lost, is_complete = find_lost_writes(history, isolation, search.meter, search.fault_times)
-    return [_first_failure(result, history), *others, *map(_to_failure, lost)], is_complete
+    return [_build_first_failure(result, history), *others, *map(_to_failure, lost)], is_complete
 
 
-def _first_failure(result: Result, history: History) -> Failure:
+def _build_first_failure(result: Result, history: History) -> Failure:
     """Return the failure that the result reports. If it only has a reason, derive the rule from that text."""
     if result.anomaly is not None:
         return Failure(result.reason, result.anomaly.table(), result.anomaly)
     if result.violation is not None:
         return _to_failure(result.violation, result.reason)
-    values = {text for op in history for text in _value_strings([op.key, op.value, op.result, op.actual, op.process])}
+    values = {
+        text for op in history for text in _list_value_strings([op.key, op.value, op.result, op.actual, op.process])
+    }
     rule = plain_words(result.reason, values | {"None", "True", "False"}) or "the workload's check failed"
     return Failure(result.reason, "", DescribedViolation(rule, legacy_rule=without_details(result.reason)))
 
@@ -140,13 +142,13 @@ def _to_failure(violation: Violation, reason: str = "") -> Failure:
     )
 
 
-def _value_strings(value: object) -> Iterator[str]:
+def _list_value_strings(value: object) -> Iterator[str]:
     """Yield the strings by which a value, or the items of a collection, may appear unquoted in a message."""
     if isinstance(value, Mapping):
-        yield from _value_strings([*value.items()])
+        yield from _list_value_strings([*value.items()])
     elif isinstance(value, list | tuple | frozenset):
         for item in value:
-            yield from _value_strings(item)
+            yield from _list_value_strings(item)
     elif isinstance(value, bytes):
         yield value.decode(errors="replace")
     elif value is None:

@@ -46,7 +46,7 @@ class HistoryFile:
             self._flush()
 
     def events(self, first: int = 0) -> list[Event]:
-        """Return all events, or those from index `first` on. Each is read from the file once."""
+        """Write any buffered events, and return all events from index `first` on. Each is read from the file once."""
         self._flush()
         return self._read_written()[first:]
 

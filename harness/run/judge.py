@@ -129,7 +129,7 @@ def judge(
 
 
 def count_operations(events: Sequence[Event]) -> dict[str, int]:
-    """Return the number of client operations, in total and by completion."""
+    """Return the number of client operations, in total and by completion. Unfinished ones count as `info`."""
     types = Counter(event.type for event in events if event.process != NEMESIS)
     ended = types["ok"] + types["fail"]
     return {"total": types["invoke"], "ok": types["ok"], "fail": types["fail"], "info": types["invoke"] - ended}

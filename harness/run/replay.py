@@ -43,8 +43,9 @@ def is_exact_replay(artefact: Artefact, environment: str) -> bool:
 def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
     """Return the test for replay `number`, counted from 0.
 
-    In the simulator, replay `number` uses the recorded seed plus `number`. With `aim_anew`, a fault that targeted the
-    leader hits the current leader instead of the recorded node.
+    In the simulator, replay `number` uses the recorded seed plus `number`. Unless `is_exact_replay` holds, faults
+    follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
+    of the recorded node. In another environment, the options that only some environments have are reset.
     """
     seed = artefact.seed + (number if environment == SimEnvironment.name else 0)
     test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)

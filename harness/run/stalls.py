@@ -37,10 +37,13 @@ class Stall(msgspec.Struct, frozen=True):
 
 
 def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
-    """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None."""
+    """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None.
+
+    The time before the first fault is not examined.
+    """
     completions = [event for event in events if event.process != NEMESIS and event.type != "invoke"]
     times = [event.time for event in completions]
-    for begin_ns, end_ns in _quiet_periods(events):
+    for begin_ns, end_ns in _find_quiet_periods(events):
         quiet = completions[bisect_left(times, begin_ns) : bisect_left(times, end_ns)]
         for kind in ("update", "read"):
             same_kind = [event for event in quiet if (event.f in reads) == (kind == "read")]
@@ -49,7 +52,7 @@ def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: f
     return None
 
 
-def _quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
+def _find_quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
     """Yield the start and end of each period after the first fault in which no fault is active."""
     healed_ns: float | None = None
     for fault in recorded_faults(events):

@@ -82,7 +82,7 @@ def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvaria
 def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
     """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
     rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.joined([problem])
-    return _liveness_violation(
+    return _build_liveness_violation(
         f"{rule} {joined.rule}",
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} it was not healthy: {problem}.",
         keys,
@@ -98,17 +98,17 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
     If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
     """
     failure = unhealthy_violation(problem, keys, limit_s, last_event)
-    rules = {_exit_rule(ending) for ending in Problem.joined([problem]).endings}
+    rules = {_format_exit_rule(ending) for ending in Problem.joined([problem]).endings}
     return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 
-def _exit_rule(ending: ProcessExit) -> str:
+def _format_exit_rule(ending: ProcessExit) -> str:
     """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
-    return f"a node {how}{_exception_suffix(ending)}"
+    return f"a node {how}{_format_exception_suffix(ending)}"
 
 
-def _exception_suffix(ending: ProcessExit) -> str:
+def _format_exception_suffix(ending: ProcessExit) -> str:
     """Return a space and the exception class named in the node's last log line, or an empty string."""
     match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
     return f" {match[0]}" if match else ""
@@ -119,10 +119,10 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
     more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
     rule = f"liveness keys were not served s after the last {last_event}"
-    return _liveness_violation(
+    return _build_liveness_violation(
         rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
-        f"{_key_count_phrase(keys)} not served: {names}{more}.",
+        f"{_format_key_count(keys)} not served: {names}{more}.",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),
@@ -132,9 +132,9 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
 def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:
     """Return the violation for keys that were not served while only lasting faults were active."""
     names = " and ".join(lasting)
-    return _liveness_violation(
+    return _build_liveness_violation(
         f"liveness keys were not served within s while only {names} was in force",
-        f"the cluster did not serve every key. While only {names} was active, {_key_count_phrase(keys)} not served for "
+        f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
         f"{limit_s:g} s.",
         keys,
         limit_s,
@@ -144,7 +144,7 @@ def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequen
 
 def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
     """Return the violation for a stall between two faults, or after the last fault."""
-    violation = _liveness_violation(
+    violation = _build_liveness_violation(
         f"liveness no {stall.kind} succeeded while no fault was in force",
         f"the cluster stalled. No fault was active from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
         f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
@@ -164,16 +164,16 @@ def crash_violation(crash: Exit) -> DescribedViolation:
     code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
     legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
     return DescribedViolation(
-        f"{rule}{code}{_exception_suffix(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
+        f"{rule}{code}{_format_exception_suffix(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
     )
 
 
-def _key_count_phrase(keys: Sequence[Key]) -> str:
+def _format_key_count(keys: Sequence[Key]) -> str:
     """Return `1 key was` or `N keys were`."""
     return "1 key was" if len(keys) == 1 else f"{len(keys)} keys were"
 
 
-def _liveness_violation(
+def _build_liveness_violation(
     rule: str,
     sentence: str,
     keys: Sequence[Key],

@@ -21,7 +21,10 @@ class Worker:
         self._open_error = ""
 
     async def prepare(self) -> None:
-        """Open a client if none is open. This can be slow, so it is not counted as part of an operation."""
+        """Open a client if none is open. This can be slow, so it is not counted as part of an operation.
+
+        A `Definite` error is not raised, but makes the next operation fail.
+        """
         if self._client is not None and getattr(self._client, "is_open", True):
             return
         self.close()

@@ -24,7 +24,7 @@ from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.test import Test, validate_test
 
 _SHORT_RECOVERY_S = 6.0
-"""The recovery limit of the first try. If the failure occurs without recovery, the full limit is tried."""
+"""The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""
 
 _MAX_OPERATIONS_FOR_CONTROL_RUN = 60
 

@@ -42,7 +42,7 @@ _MAX_SEEDS = 200
 Step = Callable[[Failure], Iterable[Test]]
 
 
-def _oversized_parts(size: Size) -> list[str]:
+def _list_oversized_parts(size: Size) -> list[str]:
     """Return the dimensions that exceed the target size, such as `7 faults`."""
     return [f"{getattr(size, name)} {name}" for name, limit in _TARGET_SIZE.items() if getattr(size, name) > limit]
 
@@ -83,7 +83,7 @@ class Search:
                 self._reduce(self._find_failure(self._generate_candidates(recorded, at_ns)), 2 * stage_s, seeds)
             if self.best is None:
                 self._start_stage(stage_s)
-                self._find_failure(self._reruns(recorded))
+                self._find_failure(self._generate_reruns(recorded))
             if self.best is earlier or not self._is_small():
                 self._reduce(self.best, stage_s, seeds)
             if self._is_small() or self._pool.cpu_s >= self._search_s:
@@ -103,12 +103,12 @@ class Search:
             after=self.best.size if self.best else None,
             minimal=self._is_minimal,
             ended=self._ended,
-            notes=list(self._notes()),
+            notes=list(self._generate_notes()),
             runs=self._pool.runs,
             cpu_s=round(self._pool.cpu_s, 2),
         )
 
-    def _notes(self) -> Iterator[str]:
+    def _generate_notes(self) -> Iterator[str]:
         """Yield the caveats for the summary, such as crashed candidates or a search that ended early."""
         if problems := self._pool.problems:
             yield f"{len(problems)} candidates crashed; the first: {short(problems[0])}"
@@ -116,7 +116,7 @@ class Search:
             return
         if self._ended != "done":
             cause = "the budget was spent" if self._ended == "budget" else "interrupted"
-            oversized = " and ".join(_oversized_parts(best.size))
+            oversized = " and ".join(_list_oversized_parts(best.size))
             yield f"{cause}{f' with {oversized} left' if oversized else ''}; shrink the result again to continue"
         if not self._is_minimal:
             yield "not every fault was shown to be needed"
@@ -129,7 +129,7 @@ class Search:
 
     def _is_small(self) -> bool:
         """Return whether the best failure is within the target size and has no caveat."""
-        return self.best is not None and not self.best.caveat and not _oversized_parts(self.best.size)
+        return self.best is not None and not self.best.caveat and not _list_oversized_parts(self.best.size)
 
     # -- finding a failure
 
@@ -143,7 +143,7 @@ class Search:
             if len(test.nodes) <= _TARGET_SIZE["nodes"] or best is None or best.size.faults > _TARGET_SIZE["faults"]:
                 yield test
 
-    def _reruns(self, recorded: Test) -> Iterator[Test]:
+    def _generate_reruns(self, recorded: Test) -> Iterator[Test]:
         """Yield the whole test with other seeds. Other nodes lead then, so the faults choose new targets."""
         test = smaller_variants.with_faults(recorded, smaller_variants.clear_targets(recorded.schedule or ()))
         return (replace(test, seed=self._random.randrange(1, 100_000)) for _ in count())
@@ -158,7 +158,7 @@ class Search:
             lambda current: [current.explicit_test],
             self._make_step(smaller_variants.fewer_keys),
             self._make_step(smaller_variants.fewer_faults, seeds),
-            partial(self._fewer_nodes, seeds),
+            partial(self._remove_nodes, seeds),
             self._make_step(smaller_variants.fewer_kinds),
             self._make_step(smaller_variants.fewer_operations),
             self._make_step(smaller_variants.simpler_operations),
@@ -168,7 +168,7 @@ class Search:
             self._make_step(smaller_variants.rounder_times),
             lambda current: (
                 self._make_step(smaller_variants.fewer_operations, seeds)(current)
-                if _oversized_parts(current.size)
+                if _list_oversized_parts(current.size)
                 else ()
             ),
         ]
@@ -185,19 +185,19 @@ class Search:
         def candidates(failure: Failure) -> Iterator[Test]:
             test = failure.explicit_test
             yield from edit(test)
-            for seed in islice(self._seeds_led_by(failure.leader, test), seeds if _is_cheap(failure) else 0):
+            for seed in islice(self._find_seeds_led_by(failure.leader, test), seeds if _is_cheap(failure) else 0):
                 yield from (replace(edited, seed=seed) for edited in edit(test) if edited != test)
 
         return candidates
 
-    def _fewer_nodes(self, seeds: int, failure: Failure) -> Iterator[Test]:
+    def _remove_nodes(self, seeds: int, failure: Failure) -> Iterator[Test]:
         """Yield the failing test on smaller subsets of its nodes, also with other seeds."""
         test = failure.explicit_test
         leader, *others = sorted(test.nodes, key=lambda node: node != failure.leader)
         for size in range(MIN_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
             yield smaller_variants.restrict_to_nodes(test, test.nodes[:size])
             for seed in islice(
-                self._seeds_led_by("n1", smaller_variants.restrict_to_nodes(test, test.nodes[:size])), seeds
+                self._find_seeds_led_by("n1", smaller_variants.restrict_to_nodes(test, test.nodes[:size])), seeds
             ):
                 for _ in range(4):
                     yield replace(
@@ -205,8 +205,11 @@ class Search:
                         seed=seed,
                     )
 
-    def _seeds_led_by(self, leader: str | None, test: Test) -> Iterator[int]:
-        """Yield the seeds with which `leader` is elected first. With others, the test would miss the leader."""
+    def _find_seeds_led_by(self, leader: str | None, test: Test) -> Iterator[int]:
+        """Yield the seeds with which `leader` is elected first. With others, the test would miss the leader.
+
+        Each new seed costs a short simulation, so this stops at the stage's deadline.
+        """
         for seed in range(1, _MAX_SEEDS):
             key = len(test.nodes), seed
             if self._pool.cpu_s >= self._deadline_s:
@@ -218,7 +221,10 @@ class Search:
                 yield seed
 
     def _make_minimal(self) -> None:
-        """Remove single faults from the best test, with the full recovery limit, until all others are needed."""
+        """Remove single faults from the best test, with the full recovery limit, until all others are needed.
+
+        Sets `_is_minimal` only if that was shown within the reserved time, and no candidate of the last pass crashed.
+        """
         end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
             best, has_redundant_fault, crashes = self.best, False, len(self._pool.problems)

@@ -71,7 +71,7 @@ def clear_targets(windows: Iterable[FaultWindow]) -> list[FaultWindow]:
     return [replace(window, resolved=None) for window in windows]
 
 
-def _without_chunks(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
+def _remove_chunks(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
     """Yield the items without each half, then without each quarter, and so on (ddmin: Zeller and Hildebrandt 2002)."""
     size = len(items)
     while size > max(1, len(items) // _MAX_CHUNKS):
@@ -80,10 +80,10 @@ def _without_chunks(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
             yield (*items[:start], *items[start + size :])
 
 
-def _without_groups(items: Sequence[T], field: str) -> Iterator[tuple[T, ...]]:
+def _remove_groups(items: Sequence[T], field: str) -> Iterator[tuple[T, ...]]:
     """Group the items by `field`, and yield them with chunks of whole groups removed."""
     group = attrgetter(field)
-    for remaining in _without_chunks(list(dict.fromkeys(map(group, items)))):
+    for remaining in _remove_chunks(list(dict.fromkeys(map(group, items)))):
         yield tuple(item for item in items if group(item) in remaining)
 
 
@@ -93,7 +93,7 @@ def _without_groups(items: Sequence[T], field: str) -> Iterator[tuple[T, ...]]:
 def fewer_faults(test: Test) -> Iterator[Test]:
     """Yield the test with faults removed, and then with consecutive faults of the same kind merged."""
     windows = test.schedule or ()
-    for rest in ((), *_without_groups(windows, "fault"), *_without_chunks(windows)):
+    for rest in ((), *_remove_groups(windows, "fault"), *_remove_chunks(windows)):
         yield with_faults(test, rest)
     for first, second in pairwise(sorted(windows, key=attrgetter("fault"))):
         if first.fault == second.fault:
@@ -124,7 +124,7 @@ def restrict_to_nodes(test: Test, remaining: Sequence[str]) -> Test:
         replace(window, resolved=None if window.lasting else _rename_nodes(window.resolved, names))
         for window in test.schedule or ()
     ]
-    smaller = _with_clients(replace(test, nodes=nodes), client)
+    smaller = _reassign_clients(replace(test, nodes=nodes), client)
     return with_faults(smaller, [window for window in windows if window.resolved is None or window.resolved["nodes"]])
 
 
@@ -140,7 +140,7 @@ def _rename_nodes(value: Any, names: Mapping[str, str | None]) -> Any:  # noqa: 
 def fewer_settings(test: Test) -> Iterator[Test]:
     """Yield the test without any tuning, and then with chunks of its tuning settings removed."""
     settings = test.tuning.split(",") if test.tuning else []
-    for rest in ((), *_without_chunks(settings)):
+    for rest in ((), *_remove_chunks(settings)):
         yield replace(test, tuning=",".join(rest) or None)
 
 
@@ -149,7 +149,7 @@ def fewer_settings(test: Test) -> Iterator[Test]:
 
 def fewer_keys(test: Test) -> Iterator[Test]:
     """Yield the test with all operations on some of its keys removed."""
-    return (replace(test, operations=rest) for rest in _without_groups(test.operations or (), "key"))
+    return (replace(test, operations=rest) for rest in _remove_groups(test.operations or (), "key"))
 
 
 def fewer_operations(test: Test) -> Iterator[Test]:
@@ -157,7 +157,7 @@ def fewer_operations(test: Test) -> Iterator[Test]:
     ops = test.operations or ()
     for rest in (ops[::8], ops[::2], ops[1::2]):
         yield replace(test, operations=rest or ops)
-    for rest in _without_chunks(ops):
+    for rest in _remove_chunks(ops):
         yield replace(test, operations=rest)
 
 
@@ -168,7 +168,7 @@ def fewer_kinds(test: Test) -> Iterator[Test]:
     """
     ops = test.operations or ()
     yield replace(test, operations=tuple(next(_simplify_operation(op), op) for op in ops))
-    for rest in (*_without_groups(ops, "f"), *_without_groups(ops, "client")):
+    for rest in (*_remove_groups(ops, "f"), *_remove_groups(ops, "client")):
         yield replace(test, operations=rest)
 
 
@@ -186,17 +186,17 @@ def _simplify_operation(operation: ScheduledOperation) -> Iterator[ScheduledOper
         case "cas", [_, new]:
             yield replace(operation, f="write", value=new)
         case _, [[*_], *_] as steps:  # of a transaction
-            yield from (replace(operation, value=list(rest)) for rest in _without_chunks(steps))
+            yield from (replace(operation, value=list(rest)) for rest in _remove_chunks(steps))
 
 
 def fewer_clients(test: Test) -> Iterator[Test]:
     """Yield the test with its operations reassigned to one client, one per node, two per node, and all clients."""
     nodes = len(test.nodes)
     for count in (1, nodes, 2 * nodes, test.concurrency):
-        yield _with_clients(test, lambda client: client % count)  # noqa: B023 - called at once
+        yield _reassign_clients(test, lambda client: client % count)  # noqa: B023 - called at once
 
 
-def _with_clients(test: Test, client: Callable[[int], int]) -> Test:
+def _reassign_clients(test: Test, client: Callable[[int], int]) -> Test:
     """Return the test with each operation's client mapped through `client`, and the concurrency adjusted to match."""
     operations = tuple(replace(op, client=client(op.client)) for op in test.operations or ())
     return replace(test, operations=operations, concurrency=1 + max((op.client for op in operations), default=0))

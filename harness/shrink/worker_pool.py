@@ -25,7 +25,7 @@ _WALL_CLOCK_FACTOR = 200
 
 
 class WorkerPool:
-    """Up to `jobs` processes. `problems` says why calls ended without a result."""
+    """Up to `jobs` processes. `problems` describes the calls that crashed or hung, but not those out of CPU time."""
 
     def __init__(self, jobs: int) -> None:
         self.jobs = jobs
@@ -49,7 +49,10 @@ class WorkerPool:
         return self._spent_s + time.process_time()
 
     def map(self, calls: Sequence[Callable[[], T]], budget_s: float) -> list[T | None]:
-        """Run at most `jobs` calls in parallel, splitting the CPU budget evenly. An aborted call returns None."""
+        """Run at most `jobs` calls in parallel, splitting the CPU budget evenly, and return their results in order.
+
+        The result is None for a call that was aborted or raised an exception.
+        """
         each_s = max(budget_s / len(calls), 1e-3)
         while len(self._workers) < len(calls):
             self._workers.append(_Worker(self._scratch.name))

@@ -67,7 +67,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of one run.
 
     - `run` is the run's directory relative to the store, and `began` is in seconds since the epoch.
-    - `ended` is how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory` or `refused`.
+    - `ended` is how the process ended: `ended` (with results), `crash`, `out of time`, `out of memory`, `refused` or
+      `interrupted`. It is empty for an incomplete run.
     - `signatures` are the signatures of all violations, and `signature` is the first of them.
     - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
     - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.

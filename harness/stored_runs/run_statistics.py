@@ -37,10 +37,10 @@ def read_facts(directory: Path) -> Facts | None:
     events = read_events(directory / HISTORY)
     if events is None:
         return Facts(results=results, statistics=None)
-    sides = Counter(_leader_sides(events, read_test(directory).node_count))
+    sides = Counter(_find_leader_sides(events, read_test(directory).node_count))
     return Facts(
         results=results,
-        statistics=_compute_statistics(events, _fault_periods(results)),
+        statistics=_compute_statistics(events, _list_fault_periods(results)),
         minority_leader_cuts=sides["minority"],
         majority_leader_cuts=sides["majority"],
     )
@@ -54,12 +54,12 @@ def _compute_statistics(events: Sequence[Event], periods: Sequence[FaultPeriod])
         return None
 
 
-def _fault_periods(results: SavedResults) -> list[FaultPeriod]:
+def _list_fault_periods(results: SavedResults) -> list[FaultPeriod]:
     """Return the times of the faults in nanoseconds."""
     return [(int(row.begin * 1e9), None if row.end is None else int(row.end * 1e9)) for row in results.fault_rows]
 
 
-def _leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
+def _find_leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
     """Yield the side of each leader in each proven partition: `minority` or `majority`."""
     for fault in recorded_faults(events):
         links = _cut_links(fault) if fault.begun.evidence and nodes else None

@@ -1,8 +1,8 @@
 """Read a saved run from its directory, whichever version of splitbrain wrote it.
 
-This is the only module that reads `results.json` and `test.json` of arbitrary runs. It tolerates missing and unknown
-fields, since the files outlive the code that wrote them. It treats the files as untrusted, since a store may come from
-anywhere.
+This module tolerates missing and unknown fields in `results.json` and `test.json`, since the files outlive the code
+that wrote them. It treats the files as untrusted, since a store may come from anywhere. Replays need the exact test, so
+`run.failure_artefact` decodes the same files strictly.
 """
 
 from __future__ import annotations
@@ -163,7 +163,7 @@ class SavedResults(msgspec.Struct, frozen=True):
         return _check_count(run / HISTORY, HISTORY, total, "operations", b'"type":"invoke"') if total else None
 
     def proven_faults(self) -> dict[str, int]:
-        """Return the number of proven faults of each kind."""
+        """Return the number of proven faults of each kind, not counting those around which nothing was answered."""
         counts = dict.fromkeys((row.fault for row in self.fault_rows), 0)
         for row in self.fault_rows:
             counts[row.fault] += row.proved and not row.unanswered
@@ -245,7 +245,7 @@ def convert_or_none(value: object, kind: type[T]) -> T | None:
 
 
 def read_events(path: Path) -> list[Event] | None:
-    """Return the events of a history, as far as it is readable; None if there is none, or if it is too large."""
+    """Return the events of a history, without a truncated last line. None if it is absent, malformed or too large."""
     try:
         untrusted_files.require_file(path)
         if path.stat().st_size > MAX_HISTORY_BYTES:

@@ -84,7 +84,7 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
     """Conditions on rows. A field that is None matches every row. Times are in seconds since the epoch.
 
     `cell`, `signature` and `nemesis` match substrings, and `exactly` matches a whole cell. A row that names no system
-    counts as a run of the default system.
+    counts as a run of the default system. `verdict` lists outcomes or values of `Row.ended`, any of which may match.
     """
 
     verdict: Sequence[str] | None = None
@@ -337,9 +337,10 @@ class Catalogue:
 def open_catalogue(
     store: Path, rebuild: bool = False, say: Callable[[str], None] = lambda notice: None
 ) -> Iterator[Catalogue]:
-    """Open the catalogue of a store, creating or rebuilding it if necessary.
+    """Open the catalogue of a store, creating it if necessary. Call `refresh` to bring it up to date with the runs.
 
-    `say` is called with a notice if the catalogue was corrupt. Raises `UsageError`.
+    With `rebuild`, the existing catalogue is deleted first. A corrupt one is rebuilt, and `say` is called with a
+    notice. Raises `UsageError`.
     """
     path = store.resolve() / FILE
     if not path.parent.is_dir():
@@ -356,10 +357,10 @@ def open_catalogue(
 
 
 def copy_catalogue(store: Path, target: Path, with_listing_indexes: bool = True) -> None:
-    """Copy the catalogue of a store to a new file, without modifying the store. Raises `sqlite3.DatabaseError`.
+    """Copy the catalogue of a store, if it has one, to a new file, without modifying the store.
 
     If no process has the catalogue open, it has no write-ahead log. It is then opened as immutable, so that SQLite does
-    not create a log.
+    not create a log. Raises `sqlite3.DatabaseError`, or `UsageError` if one of its files is unsafe to open.
     """
     source = store.resolve() / FILE
     for file in _list_database_files(source):

@@ -117,14 +117,14 @@ def linearizable_histories(
     Some operations never return, whether or not they took effect; at least one does. Models: `cas-register`, or
     `register` without `cas`.
     """
-    return _draw_history(processes, _step_lists(processes, most, values, cas), arbitrary_results=False)
+    return _draw_history(processes, _build_steps_strategy(processes, most, values, cas), arbitrary_results=False)
 
 
 def histories(
     *, processes: int = 3, most: int = 20, values: int = 4, cas: bool = True
 ) -> st.SearchStrategy[list[Operation]]:
     """Return histories in which reads and cas return arbitrary results, so that they may be linearizable or not."""
-    return _draw_history(processes, _step_lists(processes, most, values, cas), arbitrary_results=True)
+    return _draw_history(processes, _build_steps_strategy(processes, most, values, cas), arbitrary_results=True)
 
 
 @st.composite
@@ -146,7 +146,9 @@ class _Step:
     lost: bool
 
 
-def _step_lists(processes: int, max_operations: int, values: int, cas: bool) -> st.SearchStrategy[list[_Step]]:
+def _build_steps_strategy(
+    processes: int, max_operations: int, values: int, cas: bool
+) -> st.SearchStrategy[list[_Step]]:
     """Return a strategy for lists of up to 3 * `max_operations` steps, from which `_HistoryBuilder` makes a history."""
     numbers = st.integers(1, values)
     names = st.sampled_from(["read", "write", *(["cas"] if cas else [])])

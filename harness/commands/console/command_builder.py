@@ -53,13 +53,13 @@ def build_command(function: Callable[..., None], name: str, summary: str) -> cli
             raise RuntimeError(repr(error)) from error
 
     parameters = inspect.signature(function, eval_str=True).parameters.values()
-    text = "\n\n".join([inspect.getdoc(function) or "", *_arguments_help(parameters)])
+    text = "\n\n".join([inspect.getdoc(function) or "", *_format_arguments_help(parameters)])
     return click.Command(
         name, callback=call, params=[*map(_build_parameter, parameters)], help=text, short_help=summary
     )
 
 
-def _arguments_help(parameters: Iterable[inspect.Parameter]) -> list[str]:
+def _format_arguments_help(parameters: Iterable[inspect.Parameter]) -> list[str]:
     """Return a paragraph about the arguments, which click leaves out; `\\b` keeps its lines as they are."""
     arguments = [
         (parameter.name, declared)

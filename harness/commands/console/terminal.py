@@ -121,7 +121,7 @@ class Terminal:
     def _print_json(self, document: bytes) -> None:
         """Print JSON, with escapes for what a terminal or a CI runner would act on or the output cannot encode."""
         encodes_all = (getattr(sys.stdout, "encoding", None) or "utf-8").lower().replace("-", "").startswith("utf")
-        text = re.sub(_NOT_PLAIN if encodes_all else _NOT_ASCII, _json_escape, document.decode())
+        text = re.sub(_NOT_PLAIN if encodes_all else _NOT_ASCII, _escape_for_json, document.decode())
         print(text.replace("##[", "##\\u005b"))
 
     def runner_commands(self, commands: Sequence[str]) -> None:
@@ -218,7 +218,7 @@ def _escape_cell(cell: Cell) -> list[str]:
     return [escape.terminal(line) for line in ((cell,) if isinstance(cell, str) else cell)]
 
 
-def _json_escape(match: re.Match[str]) -> str:
+def _escape_for_json(match: re.Match[str]) -> str:
     """Return the matched text as JSON escapes, one per UTF-16 code unit."""
     units = match[0].encode("utf-16-be")
     return "".join(f"\\u{int.from_bytes(units[i : i + 2]):04x}" for i in range(0, len(units), 2))

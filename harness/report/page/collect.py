@@ -189,6 +189,7 @@ def _load_results_from_row(directory: Path) -> SavedResults | None:
 
 
 def _build_file_report(path: Path, options: CheckOptions) -> Report:
+    """Load a history file, check it for at most `_CHECK_LIMIT_S`, and return the report on it."""
     if options.model != AUTO:
         models.get(options.model)
     reading = formats.load(path, options.conventions)
@@ -218,7 +219,10 @@ def _build_file_report(path: Path, options: CheckOptions) -> Report:
 def _find_counterexample(
     history: History, results: SavedResults | None, test: SavedTest, isolation: str | None
 ) -> _Example | None:
-    """Return the run's stored counterexample, or else search for one. The search is brief for a live run."""
+    """Return the run's stored counterexample, or else search for one. The search is brief for a run without results.
+
+    Return None if the run has results and its check `linearizable` did not fail, or if no counterexample is found.
+    """
     if results is None:
         return _extract_counterexample(_check_with_workload(history, _LIVE_CHECK_LIMIT_S, test.workload, isolation))
     if "linearizable" not in _list_failed_checks(results):
@@ -276,6 +280,7 @@ def _build_page_data(
     test: SavedTest | None,
     nodes: Sequence[NodeTimeline],
 ) -> PageData:
+    """Return the data of the charts. A long history is sampled, but rates and quantiles cover all of it."""
     example_indexes = _find_indexes(history, [op.call_rank for op in example.window]) if example else []
     marked = (
         _find_indexes(history, [example.blocked.call_rank])

@@ -82,6 +82,7 @@ def render_timeline(entries: Sequence[TimelineEntry]) -> str:
 
 
 def _render_section(title: str, *parts: str) -> str:
+    """Render a section of evidence. `title` and `parts` are HTML, which the caller must have escaped."""
     return f'<section class="evidence"><h2>{title}</h2>{"".join(parts)}</section>'
 
 

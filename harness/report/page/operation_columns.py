@@ -28,7 +28,7 @@ class TimeScale(NamedTuple):
 
     @classmethod
     def from_history(cls, history: History) -> TimeScale:
-        """Return the scale of a history whose times are in nanoseconds, or in any unit of its own."""
+        """Return the scale of a history. It is timed only if the times look like nanoseconds; else ranks are used."""
         if not len(history):
             return cls(0, 1, is_timed=False)
         first, last = history.operations[0], history.operations[-1]

@@ -18,8 +18,9 @@ class SingleFlightCache(Generic[Value]):
         self._futures: dict[Hashable, Future[Value]] = {}
 
     def get(self, key: Hashable, compute: Callable[[], Value]) -> Value:
-        """Return the value for `key`, computing it if necessary. If `compute` raises, so do all callers that wait for
-        it.
+        """Return the value for `key`, computing it if necessary.
+
+        If `compute` raises, so do all callers that wait for it, and the whole cache is cleared.
         """
         with self._lock:
             existing = self._futures.get(key)
