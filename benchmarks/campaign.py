@@ -26,7 +26,7 @@ from splitbrain.harness.campaign.local_pool import RunLimits, run_all
 from splitbrain.harness.campaign.on_failure_hook import FailureHook
 from splitbrain.harness.campaign.runner import CampaignRunner, Executor
 from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.sqlite_index import FILE, open_catalogue
 

@@ -18,7 +18,7 @@ from typing import NamedTuple
 import click
 
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.command_builder import build_command
+from splitbrain.harness.commands.console.click_from_signature import build_command
 from splitbrain.harness.commands.console.streams import Streams
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import (

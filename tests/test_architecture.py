@@ -43,7 +43,7 @@ PURE = [
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
     *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
-    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("campaign_jobs", "row")),
+    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cell_and_job_types", "row")),
     *(
         ROOT / "harness" / "campaign" / f"{name}.py"
         for name in (
@@ -238,7 +238,7 @@ def test_only_the_dispatcher_compares_the_name_of_an_engine():
     assert wrong == []
 
 
-@pytest.mark.parametrize("module", ["runner", "replay"])
+@pytest.mark.parametrize("module", ["runner", "build_replay_test"])
 def test_one_run_knows_nothing_of_campaigns(module):
     needed = nx.descendants(module_graph(), f"splitbrain.harness.run.{module}")
     assert not [name for name in needed if name.startswith("splitbrain.harness.campaign")]

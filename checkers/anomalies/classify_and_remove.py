@@ -35,7 +35,7 @@ from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import LABELS, AnomalyName
 from splitbrain.checkers.models.bank import sum_balances
 from splitbrain.checkers.models.collection_helpers import INSERTIONS, as_elements, find_duplicate
-from splitbrain.checkers.models.queues import QUEUES, starts_empty
+from splitbrain.checkers.models.queues_and_stack import QUEUES, starts_empty
 from splitbrain.checkers.models.registers import cas_argument, is_update, value_after, values_by_version
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 from splitbrain.checkers.result import Violation, ViolationSource

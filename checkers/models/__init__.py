@@ -11,7 +11,7 @@ from splitbrain.checkers.models.locks import fenced_lock, lock, mutex
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
-from splitbrain.checkers.models.queues import priority_queue, queue, stack, unordered_queue
+from splitbrain.checkers.models.queues_and_stack import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.register_with_revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
 from splitbrain.checkers.models.sets import set_model

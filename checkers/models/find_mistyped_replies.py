@@ -22,7 +22,7 @@ from splitbrain.checkers.history.hashable_values import Boolean
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.models.model import Model, ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, parse_micro_ops
-from splitbrain.checkers.models.queues import initial_values
+from splitbrain.checkers.models.queues_and_stack import initial_values
 from splitbrain.checkers.models.transactions import (
     LIST_APPEND,
     RW_REGISTER,

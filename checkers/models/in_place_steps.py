@@ -11,7 +11,7 @@ from typing import Any
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Model, State, Step
 from splitbrain.checkers.models.multi_register import apply_micro_ops
-from splitbrain.checkers.models.queues import Bag, can_return, priority_key, require_not_null
+from splitbrain.checkers.models.queues_and_stack import Bag, can_return, priority_key, require_not_null
 from splitbrain.checkers.models.sets import is_legal_read
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
 

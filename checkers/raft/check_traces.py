@@ -13,7 +13,7 @@ from splitbrain.checkers.raft.cluster_state import ClusterState
 from splitbrain.checkers.raft.event_checker import Rules
 from splitbrain.checkers.raft.trace_gaps import TraceGaps
 from splitbrain.checkers.raft.trace_reader import TraceError, Traces
-from splitbrain.checkers.raft.violations import Finding, Property
+from splitbrain.checkers.raft.violation_kinds import Finding, Property
 from splitbrain.checkers.result import Verdict
 
 TRACE = "trace.jsonl"

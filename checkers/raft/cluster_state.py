@@ -5,7 +5,7 @@ from typing import Protocol
 
 import msgspec
 
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 
 Voters = tuple[tuple[str, ...] | None, tuple[str, ...] | None]
 """The voters of a configuration and, during a joint consensus, the voters of the outgoing configuration."""

@@ -5,7 +5,7 @@ import msgspec
 from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
 from splitbrain.checkers.raft.entry_tables import TermStarts
 from splitbrain.checkers.raft.trace_reader import Record
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 
 
 class Leader(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ from splitbrain.checkers.raft.membership import Membership
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.state_machine_rules import StateMachines
 from splitbrain.checkers.raft.trace_reader import Batch, Record, TraceError
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 
 _KINDS_WITH_COMMITTED_ENTRY = ("commit", "snapshot_install")
 """The kinds of records whose `index` and `entry_term` identify the committed entry."""

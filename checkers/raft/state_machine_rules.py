@@ -7,7 +7,7 @@ from splitbrain.checkers.raft.elections import Elections
 from splitbrain.checkers.raft.entry_tables import FirstSeenTable, TermStarts
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.trace_reader import Record
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 
 
 class StateMachines:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from splitbrain.checkers.raft.trace_reader import Batch
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 
 _EXPECTED_KINDS: Mapping[str, tuple[Finding, ...]] = {
     "vote": (Finding.ELECTED_BY_FEW,),

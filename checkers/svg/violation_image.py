@@ -1,7 +1,6 @@
 """Render a violation as SVG: its explanation, its operations and, for unique register values, the cycle of values."""
 
 from textwrap import wrap
-from typing import TYPE_CHECKING
 
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.result import IsolationAnomaly, Violation
@@ -14,9 +13,6 @@ from splitbrain.checkers.svg.value_cycle import (
     draw_text,
     draw_value_cycle,
 )
-
-if TYPE_CHECKING:
-    pass
 
 
 def render_svg(violation: Violation | IsolationAnomaly) -> str:

@@ -18,10 +18,10 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
 from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
+from splitbrain.checkers.transactions.build_integer_table import require_budget
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.integer_table import require_budget
 from splitbrain.checkers.transactions.kernels.dependencies import RW
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,

@@ -7,7 +7,7 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
-from splitbrain.checkers.transactions.integer_table import build_table, require_budget, scan_table
+from splitbrain.checkers.transactions.build_integer_table import build_table, require_budget, scan_table
 from splitbrain.checkers.transactions.kernels import dependencies
 from splitbrain.checkers.transactions.kernels.dependencies import FLAW_COUNT, NONE, Dependencies, Versions
 

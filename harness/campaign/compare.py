@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.harness.campaign.failure_groups import FailureGroup, group_failures
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
 SLOWDOWN_FACTOR = 1.25

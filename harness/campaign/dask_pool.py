@@ -22,15 +22,15 @@ from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
 from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.local_pool import RunLimits, Task, run_task
+from splitbrain.harness.campaign.record_run_exit import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.campaign.retention import RESULT_FILES
-from splitbrain.harness.campaign.save_row import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.run.check_state_file import CheckState
 from splitbrain.harness.store import CHECK_STATE, save
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.version import VERSION
 

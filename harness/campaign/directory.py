@@ -38,8 +38,8 @@ from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.stored_runs import upgrade_legacy_records
-from splitbrain.harness.stored_runs.campaign_jobs import Cell, Job
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment, NameOrNone, Seed
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment, NameOrNone, Seed
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION

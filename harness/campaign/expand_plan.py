@@ -10,7 +10,7 @@ from typing import Any
 from splitbrain.harness.campaign.plan import NONE, Plan
 from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.stored_runs.campaign_jobs import Cell, Job
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
 
 _SEED_BITS = 31
 

@@ -24,7 +24,7 @@ from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.campaign.plan_diff import describe_plan_changes
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
-from splitbrain.harness.stored_runs.campaign_run_records import load_assignment
+from splitbrain.harness.stored_runs.job_and_row_files import load_assignment
 from splitbrain.harness.stored_runs.parse_time import format_time
 from splitbrain.harness.untrusted_files import BadRecord, Timestamp
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 

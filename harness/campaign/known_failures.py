@@ -13,7 +13,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted_files import BadRecord, Integer

@@ -17,11 +17,11 @@ import msgspec
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.forked_processes import ChildProcesses, RunProcess
-from splitbrain.harness.campaign.save_row import RESULTS_LOST, ProcessExit, record_exit
+from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST, ProcessExit, record_exit
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.store import HISTORY, RESULTS
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Row
 
 OUTPUT = "output.txt"

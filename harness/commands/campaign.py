@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.option_flags import (
     axis_parameters,
     build_dataclass,

@@ -25,7 +25,7 @@ from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
 from splitbrain.checkers.inference.init_option import InitialValue, parse_initial_value
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands import history_format_flags as flags
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal, one_line, printable
 from splitbrain.harness.commands.recorded_workload import (
     counts_versions,

@@ -10,7 +10,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.escape import short
 

@@ -9,7 +9,7 @@ from click.exceptions import Exit
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.options import Options

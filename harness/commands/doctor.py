@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.agent.faketime import find_library
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine

@@ -11,7 +11,7 @@ import msgspec
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.harness import escape
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
@@ -22,8 +22,8 @@ from splitbrain.harness.report.regression_test_source import (
     render_simulated_test,
     render_transactions_test,
 )
+from splitbrain.harness.run.build_replay_test import with_code
 from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
-from splitbrain.harness.run.replay import with_code
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validate_test
 from splitbrain.harness.untrusted_files import require_file

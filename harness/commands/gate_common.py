@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell

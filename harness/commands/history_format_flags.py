@@ -6,7 +6,7 @@ from typing import Annotated, TypeVar
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.detect import FORMATS
 from splitbrain.checkers.formats.field_mapping import ROLES
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.errors import UsageError
 
 Choice = TypeVar("Choice", bound=str)

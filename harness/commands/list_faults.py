@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Cell, Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS

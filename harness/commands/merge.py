@@ -8,7 +8,7 @@ from typing import Annotated
 
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 
 

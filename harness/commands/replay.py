@@ -1,6 +1,6 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-`harness.run.replay` builds the replayed test and interprets its results.
+`harness.run.build_replay_test` builds the replayed test and interprets its results.
 """
 
 from __future__ import annotations
@@ -14,29 +14,24 @@ from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.option_flags import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.diff import Difference, first_difference, have_same_history
-from splitbrain.harness.run.failure_artefact import Artefact, OtherVersion, first_signature, read_artefact
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay import (
-    BAD,
-    CANNOT_TELL,
-    GOOD,
-    bisect_code,
+from splitbrain.harness.run.build_replay_test import (
     build_replay_test,
-    find_recurrence,
     is_exact_replay,
-    tally_replays,
     with_code,
     with_hosts,
     with_sensitive_settings,
 )
+from splitbrain.harness.run.diff import Difference, first_difference, have_same_history
+from splitbrain.harness.run.failure_artefact import Artefact, OtherVersion, first_signature, read_artefact
+from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.replay_outcomes import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.test import Test, validate_test
 from splitbrain.harness.version import VERSION

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.harness.commands import history_format_flags as flags
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE

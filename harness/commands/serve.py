@@ -8,7 +8,7 @@ import webbrowser
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 
@@ -31,7 +31,7 @@ def serve_command(
     import uvicorn
 
     from splitbrain.harness.report.web.app import Server
-    from splitbrain.harness.report.web.run_index import StoreIndex
+    from splitbrain.harness.report.web.store_index import StoreIndex
 
     terminal = Terminal()
     with _listen(port) as listener, StoreIndex(store, terminal.say) as index:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.command_builder import Argument, Flag
+from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import UsageError
 

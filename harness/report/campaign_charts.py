@@ -11,7 +11,7 @@ from datetime import datetime
 
 from splitbrain.harness.options import OPTIONS, format_value
 from splitbrain.harness.report.html_helpers import escape_html, render_table
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, OUTCOMES_BY_SEVERITY, Outcome, Row
 from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from pathlib import Path
 
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.nemesis.fault_summary import Effect, FaultRow
+from splitbrain.harness.nemesis.fault_result_rows import Effect, FaultRow
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.report.run_text import check_lines
 from splitbrain.harness.store import HISTORY

@@ -1,7 +1,7 @@
 """Artefacts: small files that hold everything needed to reproduce a failure.
 
 An artefact may be read by a different version than the one that wrote it. Its first two fields, the format and the
-version, are therefore read first, before the rest is decoded. `harness.run.replay` replays artefacts.
+version, are therefore read first, before the rest is decoded. `harness.run.build_replay_test` replays artefacts.
 """
 
 from __future__ import annotations

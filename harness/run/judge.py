@@ -10,11 +10,12 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.nemesis.fault_summary import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.record import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.checks import (
+from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
+from splitbrain.harness.run.cluster_checks import (
     Findings,
     add_lease_caveat,
     check_exits,
@@ -23,7 +24,6 @@ from splitbrain.harness.run.checks import (
     check_recovery,
     check_stats,
 )
-from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import find_unexplained_exits
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings

@@ -14,7 +14,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.checks import count_overlaps
+from splitbrain.harness.run.cluster_checks import count_overlaps
 from splitbrain.harness.smoke_test.shared_cluster import (
     CALL_TIMEOUT_S,
     Fixture,

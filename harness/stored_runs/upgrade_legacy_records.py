@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 
 LEGACY_WORKLOAD, CURRENT_WORKLOAD = "register", "cas-register"
 

@@ -7,7 +7,7 @@ import pytest
 from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.failure_signature import all_signatures, legacy_signature
-from splitbrain.harness.run.checks import Findings
+from splitbrain.harness.run.cluster_checks import Findings
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation import crash_violation

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
-from splitbrain.checkers.raft.violations import Finding
+from splitbrain.checkers.raft.violation_kinds import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of

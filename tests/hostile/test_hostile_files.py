@@ -29,7 +29,7 @@ from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.cli import call
 from splitbrain.harness.run.failure_artefact import Artefact
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.test import Test
 from support import SUPPORT

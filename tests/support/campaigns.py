@@ -15,7 +15,7 @@ from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.harness.campaign.known_failures import AcceptedFailure, Baseline
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 CELL = Cell(env="sim", nodes=3, nemesis="partition,kill")

@@ -14,12 +14,12 @@ from random import Random
 from splitbrain.checkers import Budget, History, Model, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.engine_decision import Answer
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.search import engine as search
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness_replay import replay
-from splitbrain.checkers.models.queues import QUEUES
+from splitbrain.checkers.models.queues_and_stack import QUEUES
 from support.generated_histories import a_queue, simulated, swapped
 
 MODELS = {name: models.get(name) for name in QUEUES}

@@ -17,7 +17,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.models import Model, State
-from splitbrain.checkers.models.queues import starts_empty
+from splitbrain.checkers.models.queues_and_stack import starts_empty
 
 Pair = tuple[int, int]
 _GROWTH = 4

@@ -32,11 +32,11 @@ from splitbrain.checkers.linearizability.counterexample.shortest_prefix import (
     is_prefix_minimal,
     list_by_return,
 )
-from splitbrain.checkers.linearizability.decision import Decision
+from splitbrain.checkers.linearizability.engine_decision import Decision
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.collection_helpers import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly
-from splitbrain.checkers.models.queues import QUEUES
+from splitbrain.checkers.models.queues_and_stack import QUEUES
 
 MAX_LATER_RETURNS = 64  # after an anomaly, among which to look for the first that proves it
 

@@ -25,9 +25,13 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, inde
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend, Integers
-from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
-from splitbrain.checkers.linearizability.register.integer_columns import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
+from splitbrain.checkers.linearizability.register.encode_operations import (
+    BLIND_FAILED_CAS,
+    FAILED_CAS,
+    encode_operations,
+)
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 

@@ -8,7 +8,7 @@ from inspect import Parameter, signature
 from typing import Annotated, Any, TypeVar
 
 from splitbrain.harness import options
-from splitbrain.harness.commands.console.command_builder import Flag
+from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.options import OPTIONS, join_alternatives
 
 _MAX_LISTED_CHOICES = 6

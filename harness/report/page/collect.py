@@ -30,7 +30,7 @@ from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.nemesis.fault_summary import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.html_helpers import Table
@@ -59,8 +59,8 @@ from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.report.stored_runs_text import format_evidence
 from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
-from splitbrain.harness.stored_runs.campaign_run_records import load_row
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
+from splitbrain.harness.stored_runs.job_and_row_files import load_row
 from splitbrain.harness.stored_runs.saved_run import (
     SavedResults,
     SavedTest,

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Operation, check, models
-from splitbrain.checkers.anomalies.rule_and_shape import find_violated_rule
+from splitbrain.checkers.anomalies.signature_parts import find_violated_rule
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.distinct_violations import find_all_violations
 from support.sweeps import sweep

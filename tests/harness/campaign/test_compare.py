@@ -8,7 +8,7 @@ from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.first_bad_version import find_failure_versions
 from splitbrain.harness.campaign.flaky import count_flaky
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from support.campaigns import CELL, STALE, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")

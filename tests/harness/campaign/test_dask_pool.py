@@ -14,9 +14,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.campaign.local_pool import RunLimits, Task
-from splitbrain.harness.campaign.save_row import LostViolationError
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
-from splitbrain.harness.stored_runs.campaign_run_records import Assignment, load_row
+from splitbrain.harness.campaign.record_run_exit import LostViolationError
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.stored_runs.job_and_row_files import Assignment, load_row
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
 from support.waiting import eventually
 
@@ -156,7 +156,7 @@ def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_pa
 
 def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
     from splitbrain.harness.campaign import dask_pool
-    from splitbrain.harness.campaign.save_row import recover_killed_run
+    from splitbrain.harness.campaign.record_run_exit import recover_killed_run
     from splitbrain.harness.run import check_state_file
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)

@@ -19,7 +19,7 @@ from splitbrain.harness.campaign.find import (
 )
 from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.stored_runs.campaign_jobs import Job
+from splitbrain.harness.stored_runs.cell_and_job_types import Job
 
 PLAN = 'name = "night"\ntime_limit_s = 1\n[axes]\nenv = "sim"\nnodes = 3\nrate = 50\n[seeds]\ncount = 1\n'
 NOW = 1_800_000_000.0

@@ -15,14 +15,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign import merge, save_row
+from splitbrain.harness.campaign import merge, record_run_exit
 from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST
 from splitbrain.harness.campaign.runner import write_summary
-from splitbrain.harness.campaign.save_row import RESULTS_LOST
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state_file, runner
 from splitbrain.harness.run.check_state_file import CheckState
-from splitbrain.harness.stored_runs.campaign_run_records import load_assignment, load_row
+from splitbrain.harness.stored_runs.job_and_row_files import load_assignment, load_row
 from splitbrain.harness.stored_runs.sqlite_index import open_catalogue
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
@@ -161,11 +161,13 @@ def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(c
         raise EnvironmentFailure("No space left on device")
 
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
-    monkeypatch.setattr(save_row, "save", full)
+    monkeypatch.setattr(record_run_exit, "save", full)
     for ended in ("ended", "crash"):
         with pytest.raises(EnvironmentFailure) as failure:
-            save_row.record_exit(run.parents[1], run, load_assignment(run), save_row.ProcessExit(ended, 1.0))
-        assert isinstance(pickle.loads(pickle.dumps(failure.value)), save_row.LostViolationError)
+            record_run_exit.record_exit(
+                run.parents[1], run, load_assignment(run), record_run_exit.ProcessExit(ended, 1.0)
+            )
+        assert isinstance(pickle.loads(pickle.dumps(failure.value)), record_run_exit.LostViolationError)
 
 
 @pytest.mark.parametrize(
@@ -271,8 +273,8 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
         run = shard / "000-2"
         forget_ending(run)
-        process_exit = save_row.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
-        save_row.record_exit(shard.parent, run, load_assignment(run), process_exit)
+        process_exit = record_run_exit.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
+        record_run_exit.record_exit(shard.parent, run, load_assignment(run), process_exit)
         write_summary(CampaignDirectory(shard.parent, shard))
     splitbrain("merge", *shards, twin)
     code, out, _ = splitbrain("gate", "campaign", "--max-unknown", 1)

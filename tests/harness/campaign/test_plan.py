@@ -19,7 +19,7 @@ from splitbrain.harness.campaign.plan import Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.stored_runs.campaign_jobs import Cell, parse_run_command
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
 from splitbrain.harness.test import Test, node_names
 from support import ROOT
 

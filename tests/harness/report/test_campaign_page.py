@@ -16,7 +16,7 @@ from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import CampaignHistory
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts
 from support.browser_page import Opened

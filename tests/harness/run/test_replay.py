@@ -19,16 +19,11 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.diff import first_difference
 from splitbrain.harness.run.failure_artefact import read_artefact
-from splitbrain.harness.run.replay import (
-    bisect_code,
-    build_replay_test,
-    confidence_interval,
-    is_exact_replay,
-    tally_replays,
-)
+from splitbrain.harness.run.replay_outcomes import bisect_code, confidence_interval, tally_replays
 from splitbrain.harness.run.violation import DescribedViolation
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION

@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.sqlite_index import Filter, open_catalogue
 from support.campaigns import CELL, STALE, save_rows
 

@@ -28,7 +28,7 @@ from splitbrain.checkers.models.find_stale_reads import (
     find_stale_observations,
 )
 from splitbrain.checkers.models.model import Anomaly
-from splitbrain.checkers.models.set_contains_checker import find_membership_anomaly
+from splitbrain.checkers.models.set_contains_hints import find_membership_anomaly
 
 READS = frozenset({"contains", "read"})
 ABSENT, PRESENT = 0, 1

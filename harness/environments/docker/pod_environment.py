@@ -13,7 +13,7 @@ from splitbrain.harness.environments.base import Capability, Node, NodeObservati
 from splitbrain.harness.environments.docker import container_control, run_resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.whole_container_nodes import UnmodifiedImageEnvironment
+from splitbrain.harness.environments.docker.unmodified_image import UnmodifiedImageEnvironment
 
 
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):

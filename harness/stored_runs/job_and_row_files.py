@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.stored_runs.campaign_jobs import Cell
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.upgrade_legacy_records import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.test import MAX_SEED

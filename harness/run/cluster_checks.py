@@ -15,10 +15,10 @@ from splitbrain.checkers.history import Event, Key, Process
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node, Origin
-from splitbrain.harness.nemesis.fault_summary import FaultRow
+from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.nemesis.record import describe_missed_processes, recorded_faults, unproved_nodes
-from splitbrain.harness.run.availability import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.cluster_answers import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.stalls import find_first_stall
 from splitbrain.harness.run.violation import (

@@ -10,10 +10,10 @@ from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.jit.python_backend import Backend, Integers
-from splitbrain.checkers.linearizability.queue import integer_columns_kernel
+from splitbrain.checkers.linearizability.queue import encode_operations_kernel
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State
-from splitbrain.checkers.models.queues import priority_key, starts_empty
+from splitbrain.checkers.models.queues_and_stack import priority_key, starts_empty
 
 DISCIPLINES = {"queue": FIFO, "stack": LIFO, "priority-queue": PRIORITY, "unordered-queue": UNORDERED}
 
@@ -30,7 +30,7 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
     """Return the columns, or None if the queue starts non-empty, null was added, or a value has no priority."""
     if not starts_empty(model):
         return None
-    discipline, mark_empty = DISCIPLINES[model.datatype], backend.compile_inline(integer_columns_kernel.mark_empty)
+    discipline, mark_empty = DISCIPLINES[model.datatype], backend.compile_inline(encode_operations_kernel.mark_empty)
     add_name = "push" if discipline == LIFO else "enqueue"
     values: list[State]
     if isinstance(operations, RecordedOperations):
@@ -39,7 +39,7 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
         calls, ends, code, event_values = map(
             backend.view, (operations.calls, operations.ends, recording.code, recording.value)
         )
-        backend.compile_inline(integer_columns_kernel.encode_recording)(
+        backend.compile_inline(encode_operations_kernel.encode_recording)(
             calls, ends, code, event_values, recording.names.get(add_name, -1), role, codes
         )
         if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.interned)):  # one code each
