@@ -55,9 +55,9 @@ class Violation:
     """Explains why a history is not linearizable.
 
     - `blocked` is the first operation, by return time, that cannot be linearized.
-    - `prefix` is the shortest non-linearizable prefix: every operation called before `blocked` returned, with pending
-      operations marked as indeterminate.
-    - `states` are all the states that were possible just before that return.
+    - `prefix` is a non-linearizable prefix: every operation called before `blocked` returned, with pending operations
+      marked as indeterminate. It is the shortest one, unless the history is very long or the budget ran out.
+    - `states` are all the states that were possible just before that return; empty if they were not computed.
     - `window` is the counterexample: a subset of the prefix that the model `judge` rejects by itself. `shortest` is
       true if no further deletion leaves a counterexample.
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
@@ -287,7 +287,8 @@ class Result:
 
     - `reason` explains the verdict in one sentence, and `why` explains the choice of `engine`.
     - A valid result has a `witness`: a linearization that was replayed against the model. An invalid result has a
-      `violation`. An unknown result has a `question` if a reply has a type that the model cannot return.
+      `violation`. An unknown result has a `question` if a reply has a type that the model cannot return, or if the
+      order of a drain could not be confirmed.
     - `relevant` holds the operations that the model considered.
     - `keys` holds the result of each key if keys were checked separately. A key with both a corrupt reply and another
       violation has two results.

@@ -35,8 +35,8 @@ class Generator(Protocol):
     """An immutable value that decides which operation to invoke next, on which thread and when.
 
     After the answer `Later`, `next` is called again at that time; after PENDING, only when an event has occurred. A
-    generator that waits for anything other than the clock must therefore return PENDING. Once `next` has returned None,
-    it is never called again.
+    generator that waits for anything other than the clock must therefore return PENDING. An exhausted generator may be
+    asked again while operations are in flight, and must then return None again.
     """
 
     def next(self, context: Context) -> Step | None:

@@ -64,7 +64,7 @@ class ObjectWorkload(Workload):
 
     @abstractmethod
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
-        """Return the name and the argument of the next operation on that thread. No two have the same number."""
+        """Return the name and the argument of the next operation on that thread. `number` is unique on its key."""
 
     def generator(self, pace: Pace) -> Generator:
         return pace.per_key(lambda key: RandomOperations(key, self.choose, pace.readers if self.has_readers else None))
