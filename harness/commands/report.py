@@ -49,8 +49,8 @@ def report_command(
 
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
-    if open_page and output == STDOUT:
-        raise UsageError("--open: needs a file; omit --output -")
+    if (open_page or png or svg) and output == STDOUT:
+        raise UsageError(f"--{'png' if png else 'svg' if svg else 'open'}: needs a file; omit --output -")
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
     conventions = flags.parse_conventions(form, failed_cas, nil_read, truncated_tail, keyed, order, fields or ())
@@ -89,7 +89,10 @@ def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Pat
     else:
         from splitbrain.harness.report.image import save_image
 
-        save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)
+        try:
+            save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)
+        except OSError as error:
+            raise UsageError(f"{target}: {error.strerror}; name another file with --output") from error
     return target
 
 

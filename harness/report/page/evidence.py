@@ -58,7 +58,7 @@ def render_liveness_failure(context: Sequence[ContextItem], failed: Sequence[Ope
 def render_failed_check(check: str, reason: str, detail: str) -> str:
     """Return the section for any other check that failed."""
     lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
-    return _render_section(f"Check {check} failed", f"<p>{escape_html(reason)}</p>", lines)
+    return _render_section(f"Check {escape_html(check)} failed", f"<p>{escape_html(reason)}</p>", lines)
 
 
 def render_additional_violation(reason: str, detail: str) -> str:

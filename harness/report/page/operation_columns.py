@@ -35,7 +35,7 @@ class TimeScale(NamedTuple):
         if first.call_time is None or last.call_time is None:
             return cls(0, 1, is_timed=False)
         in_ns = isinstance(last.call_time, int) and last.call_time - first.call_time >= MIN_NANOSECOND_SPAN
-        return cls(min(first.call_time, 0) if in_ns else first.call_time, 1e6 if in_ns else 1, is_timed=in_ns)
+        return cls(min(first.call_time, 0), 1e6, is_timed=True) if in_ns else cls(0, 1, is_timed=False)
 
     def to_ms(self, time: float) -> float:
         """Return a time of the history, or a rank if it has no times, in milliseconds."""

@@ -49,3 +49,13 @@ def test_the_title_of_a_failure_may_have_any_characters(tmp_path):
     data = build_report(write_stale_read(tmp_path / "h.jsonl", "a")).data
     save_image(data, "$5 for #1, $7 for #2 \ud800\0" + "\n" * 1000, tmp_path / "h.png")
     assert (tmp_path / "h.png").read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("output", "message"), [("-", "--svg: needs a file"), ("no/h.svg", "name another file")])
+def test_an_image_that_cannot_be_written_is_bad_input(output, message, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    history = write_stale_read(tmp_path / "h.jsonl", "a")
+    assert call(["report", str(history), "--svg", "--output", output]) == 254
+    assert message in capsys.readouterr().err
+    assert [*tmp_path.iterdir()] == [history]

@@ -12,6 +12,7 @@ import pytest
 
 from splitbrain.harness.report.page.chart_data import PageData
 from splitbrain.harness.report.page.collect import build_report
+from splitbrain.harness.report.page.evidence import render_failed_check
 from splitbrain.harness.report.page.operation_columns import sample_indexes
 from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.workloads.register import Register
@@ -137,3 +138,16 @@ def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Pat
     )
     (tmp_path / "run" / "results.json").write_text(json.dumps(results))
     assert read_results(tmp_path / "run").signatures == read_results(stale_read).signatures
+
+
+def test_the_name_of_a_stored_check_cannot_add_markup() -> None:
+    assert "<script>" not in render_failed_check(HOSTILE, "a reason", "")
+
+
+def test_the_axis_of_an_untimed_history_covers_its_operations(tmp_path: Path) -> None:
+    path = tmp_path / "h.jsonl"
+    events = [{"type": kind, "process": 0, "f": "write", "value": 1} for kind in ("invoke", "ok") * 3]
+    path.write_text("".join(json.dumps(event | {"time": 5000 + rank}) + "\n" for rank, event in enumerate(events)))
+    data = build_report(path).data
+    assert data.unit != "ms"
+    assert data.begin_ms <= 0 < 5 <= data.end_ms
