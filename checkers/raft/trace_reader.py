@@ -100,9 +100,12 @@ class Traces:
 
     def ends_at(self, node: str) -> int:
         """Return the time of the node's last record. It varies, as traces are fetched in turn from running nodes."""
-        with self._files[self.nodes.index(node)].open("rb") as file:
-            file.seek(max(0, file.seek(0, SEEK_END) - _MAX_LINE_BYTES))
-            return self._decode_line(file.read().split(b"\n")[-2]).time_ns
+        try:
+            with self._files[self.nodes.index(node)].open("rb") as file:
+                file.seek(max(0, file.seek(0, SEEK_END) - _MAX_LINE_BYTES))
+                return self._decode_line(file.read().split(b"\n")[-2]).time_ns
+        except (OSError, IndexError, *_DECODE_ERRORS) as error:
+            raise TraceError(f"the last line of the trace of {node} cannot be read: {error}") from error
 
     def where(self, place: int) -> tuple[str, int]:
         """Return the node and the line number of a record."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from splitbrain.checkers.raft.trace_reader import TraceError, Traces
 from splitbrain.checkers.result import Verdict
 from support.traced_cluster import NODES, broken, led_cluster
 
@@ -379,3 +380,10 @@ def test_a_configuration_that_was_never_saved_may_be_lost_in_a_restart(led):
     led.elect(n2, 2, n2, n3).append(2, 2)
     n1.record("truncate", term=2, vote=None, index=2, last=1).append(2, 2)
     assert broken(led) == []
+
+
+@pytest.mark.parametrize("content", [b"{damaged\n", b"no line ends here"])
+def test_a_damaged_end_of_a_trace_is_a_trace_error(tmp_path, content):
+    (tmp_path / "trace").write_bytes(content)
+    with pytest.raises(TraceError, match="the last line of the trace of n1"):
+        Traces({"n1": tmp_path / "trace"}).ends_at("n1")
