@@ -32,7 +32,8 @@ def decode_exit_status(pid: int, status: int) -> ProcessExit:
     """Decode an exit status, which is -N after signal N, or 128 + N if a shell reported the signal."""
     number = -status if status < 0 else status - _SHELL_SIGNAL_OFFSET
     if status < 0 or number in _EXTERNAL_SIGNALS:
-        return ProcessExit(pid, _SHELL_SIGNAL_OFFSET + number, signal.Signals(number).name, number in _EXTERNAL_SIGNALS)
+        name = next((known.name for known in signal.Signals if known == number), f"signal {number}")
+        return ProcessExit(pid, _SHELL_SIGNAL_OFFSET + number, name, number in _EXTERNAL_SIGNALS)
     return ProcessExit(pid, status)
 
 

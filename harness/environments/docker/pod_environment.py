@@ -41,7 +41,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             image=str(self._system.image),
             pod=self._agent_container(node),
             command=self._system.checked_command(location, locations),
-            variables=self._system.variables(location, locations),
+            variables=self._system.described("variables", location, locations),
             directory=location.directory,
             labels=run_resources.run_labels(self._run_name),
         )

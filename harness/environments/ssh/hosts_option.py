@@ -108,7 +108,7 @@ def _parse_host(text: str) -> SshHost:
 def _parse_port(name: str, digits: str | None) -> int | None:
     if digits is None:
         return None
-    if not 0 < int(digits[:6]) < 65536:
+    if not 0 < int(digits.lstrip("0")[:6] or 0) < 65536:
         raise ValueError(f"{name}: {digits} is not a port, 1 to 65535")
     return int(digits)
 

@@ -178,3 +178,8 @@ def test_a_log_is_read_as_it_would_be_shortened(tmp_path: Path, size: int) -> No
     shorten_log(log)
     assert (read == log.read_bytes(), read == whole) == (True, size <= MAX_LOG_BYTES)
     assert (read[:99], read[-99:]) == (whole[:99], whole[-99:])
+
+
+def test_a_signal_without_a_name_is_reported_by_its_number():
+    number = signal.SIGRTMIN + 1
+    assert decode_exit_status(1, -number).signal == f"signal {number}"

@@ -79,6 +79,7 @@ def test_an_ipv6_address_is_in_brackets() -> None:
         ("n1=u@a:22,n2=v@a:23", ["duplicate address a"]),
         ("n1=a/10.0.0.1,n2=b/10.0.0.1", ["duplicate address 10.0.0.1"]),
         ("n 1=a", ["'n 1' is not a valid node name"]),
+        ("n1=a:00000199999", ["n1: 00000199999 is not a port"]),
         ("n1=a:0,n2=b:70000", ["n1: 0 is not a port", "n2: 70000 is not a port"]),
         ("n1=a/host.example", ["n1: 'host.example' is not an IPv4 address"]),
         ("n1=a b,n2", ["n1: 'a b' is not USER@HOST:PORT", "'n2' has no node name"]),
