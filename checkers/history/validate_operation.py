@@ -1,9 +1,8 @@
 """Validate an operation that a caller built, and freeze its values."""
 
-from array import array
 from math import isfinite
 from numbers import Real
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec import UNSET
@@ -12,9 +11,6 @@ from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, freeze
 from splitbrain.checkers.history.operation import STATUSES, HistoryError, Operation
-
-if TYPE_CHECKING:
-    Integers = array[int]
 
 
 def validate_operation(op: Operation, source: str, number: int) -> Operation:

@@ -247,7 +247,7 @@ class UserStep:
         return after
 
     def probe(self, state: State, operation: Operation) -> None:
-        """Call the step, and raise ModelRaisedError only if its result cannot be a state."""
+        """Call the step. Raise ModelRaisedError for a MisuseError or a result that is no state; ignore other errors."""
         try:
             after = self.model.step(state, self._thawer(operation))
         except MisuseError as error:
