@@ -49,7 +49,7 @@ from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.jit.load_backend import load_numba_backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register import zones as unique_register
 from splitbrain.checkers.linearizability.register.zones_kernel import NEVER
 from splitbrain.checkers.linearizability.search.transition_table_cache import clear_cache

@@ -4,7 +4,7 @@ from itertools import pairwise, takewhile
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
 from splitbrain.checkers.models.in_place_steps import make_in_place_step
 from splitbrain.checkers.models.queues_and_stack import QUEUES

@@ -23,7 +23,7 @@ from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.linearizability import witness_replay
-from splitbrain.checkers.linearizability.engine_decision import QUEUE_ENGINE, Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer, is_highly_concurrent
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones

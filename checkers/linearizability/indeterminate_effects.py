@@ -17,7 +17,7 @@ from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.linearizability.counterexample.find_and_confirm import is_confirmed
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.models import Illegal, Model, State, get
 from splitbrain.checkers.models.validating_wrapper import wrap_model
 from splitbrain.checkers.result import Result

@@ -18,7 +18,7 @@ from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
 
 RULES, PARTS = "rules", "parts"

@@ -21,7 +21,7 @@ from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.combine_keys import format_invalid_reason
 from splitbrain.checkers.linearizability.dispatch import SEARCH, decide, find_relevant_indexes, is_automatic
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.witness_replay import REPLAY_OUT_OF_BUDGET, is_valid_columnar_witness, replay
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep, is_built_in

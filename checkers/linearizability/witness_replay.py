@@ -9,7 +9,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.linearizability.engine_decision import Decision
+from splitbrain.checkers.linearizability.engine_result import Decision
 from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness_replay_kernel import is_legal_queue_order, respects_real_time
 from splitbrain.checkers.models import ILLEGAL, Model

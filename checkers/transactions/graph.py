@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.kernels import cycles, replay
+from splitbrain.checkers.transactions.kernels import graph_and_cycles, replay
 from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link
 
@@ -27,12 +27,16 @@ class LevelGraph:
         backend, table, dependencies = transactions.backend, transactions.table, transactions.dependencies
         width, count = 3 if level.snapshots else 2, len(table.status)
         nodes, edges = width * count + table.keys, len(dependencies.kind) + _EDGES_PER_TRANSACTION * count
-        self.edges = cycles.Graph(width, backend.filled(nodes, NONE), *(backend.filled(edges, 0) for _ in range(3)))
-        edge = backend.compile(cycles.add_dependencies)(self.edges, table, dependencies, level.last_kind)
+        self.edges = graph_and_cycles.Graph(
+            width, backend.filled(nodes, NONE), *(backend.filled(edges, 0) for _ in range(3))
+        )
+        edge = backend.compile(graph_and_cycles.add_dependencies)(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
-            backend.compile(cycles.add_time_edges)(self.edges, table, transactions.versions.committed, level.time, edge)
+            backend.compile(graph_and_cycles.add_time_edges)(
+                self.edges, table, transactions.versions.committed, level.time, edge
+            )
         self.position, self.order = backend.filled(nodes, NONE), backend.filled(nodes, 0)
-        self._node_on_cycle = backend.compile(cycles.find_components)(
+        self._node_on_cycle = backend.compile(graph_and_cycles.find_components)(
             self.edges, table.events, self.position, self.order
         )
         self._edge_budget = _BASE_BUDGET + _BUDGET_PER_EDGE * edges
@@ -40,14 +44,14 @@ class LevelGraph:
 
     def find_shortest_cycle(self) -> tuple[Cycle, bool]:
         """Return the shortest cycle that was found, and whether there is certainly no shorter one."""
-        search = self.transactions.backend.compile(cycles.find_shortest_cycle)
+        search = self.transactions.backend.compile(graph_and_cycles.find_shortest_cycle)
         path, is_shortest = search(self.edges, self.position, self._node_on_cycle, self._edge_budget)
         return self.path_to_cycle(path), is_shortest
 
     def find_two_cycles(self) -> list[Cycle]:
         """Return an example of each kind of cycle between two transactions."""
         key, before = self.transactions.table.key, self.transactions.dependencies.before
-        edges = self.transactions.backend.compile(cycles.find_two_cycles)(
+        edges = self.transactions.backend.compile(graph_and_cycles.find_two_cycles)(
             self.edges, self.position, key, before, self._edge_budget
         )
         return [self.path_to_cycle(pair) for pair in zip(edges[::2], edges[1::2], strict=True) if NONE not in pair]

@@ -1,6 +1,6 @@
 """The process tree of a node: its command and all descendants, including daemons.
 
-A supervisor process (`subreaper`) is the root of the tree and outlives the agent. Faults never signal it.
+A `node_supervisor` process is the root of the tree and outlives the agent. Faults never signal it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .measurement_types import ProcessExit
 from .pid_file_process import Process
 from .procfs import ProcessState, descendants, read_process_state
 
-_SUPERVISOR_SCRIPT = Path(__file__).with_name("subreaper.py")
+_SUPERVISOR_SCRIPT = Path(__file__).with_name("node_supervisor.py")
 _DEADLINE_S = 10.0
 _EXTERNAL_SIGNALS = (signal.SIGKILL, signal.SIGTERM)
 """Signals that always come from outside, unlike SIGSEGV or SIGABRT, which a program gets for its own bugs."""

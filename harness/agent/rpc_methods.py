@@ -36,11 +36,11 @@ from .measurement_types import (
     Slowdown,
 )
 from .netem_model import Traffic
+from .node_supervisor import read_log, shorten_log
 from .pid_file_process import Process
 from .port_listeners import Port
 from .procfs import read_process_state
 from .read_cpu_quota import read_cpu_quota
-from .subreaper import read_log, shorten_log
 from .systemd_service import open_node_process
 from .trace_follower import TraceFollower
 

@@ -20,7 +20,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.option_flags import (
+from splitbrain.harness.commands.console.options_to_parameters import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
@@ -162,7 +162,7 @@ def _create_gate_runner(
 
 def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignDirectory | None = None) -> None:
     """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer."""
-    from splitbrain.harness.campaign.prune_store import prune_store
+    from splitbrain.harness.campaign.prune_whole_store import prune_store
 
     def step() -> None:
         pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=current.path if current else None)

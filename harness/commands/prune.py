@@ -24,7 +24,7 @@ def prune_command(
     A campaign whose plan has a [store] table does this automatically, before and after its runs.
     """
     from splitbrain.harness.campaign.load_plan import load_plan
-    from splitbrain.harness.campaign.prune_store import prune_store
+    from splitbrain.harness.campaign.prune_whole_store import prune_store
 
     overrides = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
     for name, value in overrides.items():

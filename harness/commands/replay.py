@@ -15,7 +15,7 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.option_flags import option_parameters, with_parameters
+from splitbrain.harness.commands.console.options_to_parameters import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError

@@ -19,7 +19,7 @@ from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
-    from splitbrain.harness.environments.ssh.keys_and_config import SshAccess
+    from splitbrain.harness.environments.ssh.authentication import SshAccess
 
 _AUTO_CANDIDATES = ("docker", "local", "sim")
 """The candidates for `--env auto`, most realistic first. Environments on existing machines must be named explicitly."""
@@ -111,6 +111,6 @@ def _build_cannot_simulate_error(system: System | type[System]) -> UsageError:
 
 def ssh_access(test: Test) -> SshAccess:
     """Return how to log in to the test's machines. Raises `UsageError` for a file that is missing."""
-    from splitbrain.harness.environments.ssh.keys_and_config import SshAccess
+    from splitbrain.harness.environments.ssh.authentication import SshAccess
 
     return SshAccess.from_names(test.identity, test.known_hosts, test.accept_unknown_hosts)

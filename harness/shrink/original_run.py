@@ -21,7 +21,7 @@ from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
-from splitbrain.harness.workloads.pace import MIN_WRITERS
+from splitbrain.harness.workloads.load_distribution import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("operation_timeout_s", "recovery_limit_s", "check_limit_s")
 

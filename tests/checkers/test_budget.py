@@ -12,7 +12,7 @@ from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdic
 from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError, Meter
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.indeterminate_effects import unfinished
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep

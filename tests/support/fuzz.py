@@ -31,7 +31,7 @@ from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import (

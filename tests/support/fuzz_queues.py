@@ -14,7 +14,7 @@ from random import Random
 from splitbrain.checkers import Budget, History, Model, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.search import engine as search
 from splitbrain.checkers.linearizability.search.backends import select_backend

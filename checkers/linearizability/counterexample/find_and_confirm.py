@@ -21,7 +21,7 @@ from splitbrain.checkers.linearizability.counterexample.minimize import MAX_EXHA
 from splitbrain.checkers.linearizability.counterexample.possible_states import MAX_STEPS, find_possible_states
 from splitbrain.checkers.linearizability.counterexample.shortest_prefix import list_by_return
 from splitbrain.checkers.linearizability.counterexample.summarize_counter import summarize_additions
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import get_label
 from splitbrain.checkers.models.queues_and_stack import merge_unobserved_values

@@ -23,7 +23,7 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.linearizability.counterexample.matched_pairs import drop_early_pairs, has_pairs
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Model, State, cas_argument
 
 Indexes = Sequence[int]

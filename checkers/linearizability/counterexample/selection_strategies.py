@@ -32,7 +32,7 @@ from splitbrain.checkers.linearizability.counterexample.shortest_prefix import (
     is_prefix_minimal,
     list_by_return,
 )
-from splitbrain.checkers.linearizability.engine_decision import Decision
+from splitbrain.checkers.linearizability.engine_result import Decision
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.collection_helpers import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly

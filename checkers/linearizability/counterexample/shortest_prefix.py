@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Model
 
 MAX_BISECTED_OPERATIONS = 20_000  # above this, the failing prefix need not be the shortest

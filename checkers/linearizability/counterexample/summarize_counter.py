@@ -12,7 +12,7 @@ from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model
 from splitbrain.checkers.models.counter_hints import reports_total

@@ -21,7 +21,7 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register.encode_operations import (
     BLIND_FAILED_CAS,
     FAILED_CAS,

@@ -25,7 +25,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, inde
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend, Integers
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
 from splitbrain.checkers.linearizability.register.encode_operations import (
     BLIND_FAILED_CAS,

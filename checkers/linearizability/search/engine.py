@@ -6,7 +6,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend
 from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
 from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch, Precheck

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.prechecks import FEW_STATES, UNSATISFIABLE, find_unsatisfiable
 from splitbrain.checkers.linearizability.search.history_layout import Layout, States
 from splitbrain.checkers.linearizability.search.kernels import frontier as k

@@ -8,7 +8,7 @@ from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.jit.load_backend import get_python_backend
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.kernels import dfs as k
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST

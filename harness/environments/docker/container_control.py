@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.agent.measurement_types import CpuQuota
-from splitbrain.harness.agent.subreaper import MAX_LOG_BYTES, shorten_log
+from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, shorten_log
 
 if TYPE_CHECKING:
     from docker import DockerClient

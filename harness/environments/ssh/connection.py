@@ -2,7 +2,7 @@
 
 It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-See `keys_and_config` for keys, and `install_and_clean` for what is installed on a machine.
+See `authentication` for keys, and `install_and_clean` for what is installed on a machine.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
+from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.keys_and_config import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:

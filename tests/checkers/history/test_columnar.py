@@ -10,7 +10,7 @@ from splitbrain.checkers import Event, History, check, models
 from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.fuzz import made
 

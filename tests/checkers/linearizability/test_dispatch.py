@@ -14,7 +14,7 @@ from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict,
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
 from splitbrain.checkers.linearizability.search.kernels import frontier, per_key, reconstruct_witness, string_trie
 from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers import History, Operation, check, models
 from splitbrain.checkers.linearizability import witness_batch_replay
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.checker_oracle import keyed_text_history
 

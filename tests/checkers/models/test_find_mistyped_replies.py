@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, ModelError, Operation, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes
 from splitbrain.checkers.svg.violation_image import render_svg

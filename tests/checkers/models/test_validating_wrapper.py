@@ -20,7 +20,7 @@ from splitbrain.checkers import (
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
 from splitbrain.checkers.linearizability.counterexample.shortest_prefix import find_shortest_failing_prefix
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Illegal
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep, wrap_model
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.node_process import NodeTree, decode_exit_status
+from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, read_log, shorten_log
 from splitbrain.harness.agent.procfs import read_process_state
-from splitbrain.harness.agent.subreaper import MAX_LOG_BYTES, read_log, shorten_log
 from support.waiting import eventually
 
 DEADLINE_S = 10.0

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers import Budget, Event, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_decision import Answer, Decision
+from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.queue.encode_operations import encode_operations
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_decision import Answer
+from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
 from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch

@@ -16,7 +16,7 @@ from splitbrain.harness.campaign import delete_generated_files, retention
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.plan import StoreBudget
-from splitbrain.harness.campaign.prune_store import prune_store
+from splitbrain.harness.campaign.prune_whole_store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
