@@ -93,7 +93,11 @@ def _check_with_model(
     isolation: str | None,
     survey: ReplySurvey | None,
 ) -> Result:
-    """Run the check that the model needs, with its validation before and after the engines."""
+    """Run the check that the model needs, with its validation before and after the engines.
+
+    A verdict may become unknown if it depends on the order within a drain, or on whether a custom model's keys share a
+    state. Raises ModelError for an `isolation` that the model or engine does not support.
+    """
     if has_isolation_levels(model) and is_automatic(engine):
         return _check_transactions(history, model, isolation, meter, survey or ReplySurvey(history, model))
     if isolation is not None:
@@ -117,7 +121,10 @@ def _check_with_model(
 
 
 def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", all_keys: bool = False) -> Result:
-    """Check a history that has been validated against its wrapped model. The violation has no `anomaly` yet."""
+    """Check a history that has been validated against its wrapped model. The violation has no `anomaly` yet.
+
+    For a built-in model, replies of the wrong type are handled by `TypedCheck`.
+    """
     history, model, survey = source
     if isinstance(model.step, BuiltInStep):
         check_part = partial(check_keys, model=model, engine=engine, meter=meter)
@@ -156,7 +163,10 @@ def _check_transactions(
 
 
 def _verify_drain_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
-    """Return the result, changed to unknown unless some witness has each drain's dequeues in the order reported."""
+    """Return the result, changed to unknown unless some witness has each drain's dequeues in the order reported.
+
+    If its own witness does not, the result of a stricter history whose witness does may be returned instead.
+    """
     has_order = "unordered-queue" not in (model.name, model.datatype)
 
     def find_misplaced_dequeue(valid: Result) -> Operation | None:
@@ -228,7 +238,8 @@ def check_versions(
 ) -> tuple[str, Result]:
     """Check registers whose versions either count updates or merely increase. Return the model's name and the result.
 
-    A history is invalid only if it contradicts both interpretations.
+    A history is invalid only if it contradicts both interpretations. The result is that of `revision-register` if
+    `versioned-register` rejects the history, unless both do and the versions look like counts.
     """
     meter = meter or Meter(budget, PausableClock())
     counting, growing = models.versioned_register(initial), models.revision_register(initial)

@@ -35,7 +35,8 @@ class Violations(NamedTuple):
 def find_all_violations(result: Result, meter: Meter, fault_times: Sequence[float] = ()) -> Violations:
     """Return the violations of the history that the result is about, beginning with the result's own.
 
-    `fault_times` are the times at which faults began or ended, in ascending order.
+    `fault_times` are the times at which faults began or ended, in ascending order. The list is marked incomplete if the
+    budget or MAX_ROUNDS runs out, or if the model raises ModelError.
     """
     first = result.violation
     assert first is not None, "the result has a violation"
@@ -63,7 +64,10 @@ class _Search:
         self._meter = meter
 
     def check_key(self, anomalies: KeyAnomalies, violation: Violation | None = None) -> None:
-        """Add the violations of one key. `violation` is its first, if that is known."""
+        """Add the violations of one key. `violation` is its first, if that is known.
+
+        Clears `is_complete` if a check is undecided or MAX_ROUNDS are used up.
+        """
         remainder = anomalies.original
         for _ in range(MAX_ROUNDS):
             if violation is None:

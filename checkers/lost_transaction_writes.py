@@ -25,7 +25,10 @@ _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}
 
 
 def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault_times: Sequence[float]) -> Violations:
-    """Return the violations that show lost writes or appends. There are none at levels that ignore real time."""
+    """Return the violations that show lost writes or appends. There are none at levels that ignore real time.
+
+    The result is incomplete if the budget runs out, or if a transaction is malformed and so counts as indeterminate.
+    """
     if get_level(isolation.level).time != REALTIME:
         return Violations((), is_complete=True)
     are_lists = isolation.model == LIST_APPEND

@@ -38,7 +38,11 @@ class TypedCheck:
     check: Callable[[History, bool], Result]
 
     def check_linearizability(self, all_keys: bool) -> Result:
-        """Return the result for linearizability. Raises ModelError."""
+        """Return the result for linearizability. Raises ModelError.
+
+        If the check fails and replies are mistyped, a corrupt one is a violation. One that may be the client's mistake
+        makes its key unknown, unless the key is invalid without it.
+        """
         # Explaining the violation of every key would be wasted on a client that converts every reply.
         is_suspect = all_keys and self._has_mistyped(self.history.operations[:SAMPLE_SIZE])
         try:
@@ -55,7 +59,10 @@ class TypedCheck:
         return result
 
     def check_isolation(self, isolation: str | None) -> Result:
-        """Return the result for an isolation level. Raises ModelError."""
+        """Return the result for an isolation level. Raises ModelError.
+
+        If a mistyped reply makes the check fail, the result is that of `_recheck_isolation`.
+        """
         try:
             result = self.check(self.history, False)
         except ModelError as error:
@@ -82,7 +89,10 @@ class TypedCheck:
             return sorted(self.types.find_mistyped(self.history), key=lambda reply: reply.operation.return_rank)
 
     def _check_without(self, replies: Sequence[MistypedReply], all_keys: bool) -> Result:
-        """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost."""
+        """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost.
+
+        A corrupt reply also clears `meter.may_compile`, which is set otherwise.
+        """
         has_verdict = any(reply.is_corrupt for reply in replies)
         self.meter.may_compile = not has_verdict
         with suppress(*((BudgetExceededError, ModelError) if has_verdict else ())):
@@ -90,7 +100,10 @@ class TypedCheck:
         return self._report_ambiguous(replies[0], None)
 
     def _recheck_isolation(self, replies: Sequence[MistypedReply], isolation: str | None) -> Result | None:
-        """Return the result for transactions with these mistyped replies, or None if there are none."""
+        """Return the result for transactions with these mistyped replies, or None if there are none.
+
+        It is invalid if one is corrupt or the history is invalid without them, and otherwise unknown.
+        """
         from splitbrain.checkers.transactions.check import with_corrupt_read
 
         if not replies:
@@ -101,7 +114,10 @@ class TypedCheck:
         return others if others.verdict is Verdict.INVALID else self._report_ambiguous(replies[0], None)
 
     def _recheck_keys(self, replies: Sequence[MistypedReply], all_keys: bool) -> Result | None:
-        """Return the result for all keys, or None if no reply is mistyped. A key may also have another violation."""
+        """Return the result for all keys, or None if no reply is mistyped. A key may also have another violation.
+
+        Unless `all_keys`, the first corrupt reply is reported without checking anything else.
+        """
         if not replies:
             return None
         corrupt = self._first_reply_by_key([reply for reply in replies if reply.is_corrupt])

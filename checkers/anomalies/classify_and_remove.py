@@ -116,7 +116,10 @@ class KeyAnomalies:
         return None
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
-        """Return the remainder without the violation, and preferably without all others of its kind."""
+        """Return the remainder without the violation, and preferably without all others of its kind.
+
+        By default, the blocked operation loses its outcome. For `unique-ids`, no operations remain.
+        """
         blocked, (ops, model) = violation.blocked, remainder
         if model.name == "unique-ids" and isinstance(model.step, BuiltInStep):
             return Remainder((), model)  # this model has only one kind of violation
@@ -147,6 +150,7 @@ class _ValueAnomalies(KeyAnomalies):
         return self._classify(blocked) or (AnomalyName.STALE_READ if blocked.f == "read" else None)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """Forget the outcomes of all operations with the blocked one's anomaly, or only its own if it has none."""
         blocked = violation.blocked
         if self._classify(blocked) is None:
             return super().remove(violation, remainder)
@@ -192,12 +196,17 @@ class _RegisterAnomalies(_ValueAnomalies):
         return op.version is not None and self._value_by_version.get(op.version, value_after(op)) != value_after(op)
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
+        """Name a lost write if the blocked operation is an update that ignores a write; else diagnose as usual."""
         blocked = violation.blocked
         if is_update(blocked) and _ignores_a_write(blocked, self.original.ops, self._initial):
             return AnomalyName.LOST_WRITE
         return super().diagnose(violation)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """After a blocked update, drop all versions, turn cas into writes, and switch to the model `cas-register`.
+
+        A cas that expects an unwritten value stays, unless the blocked update is one.
+        """
         if not is_update(violation.blocked):
             return super().remove(violation, remainder)
         # After a bad update, all later versions and comparisons may be wrong as a consequence, so they are dropped. The
@@ -246,6 +255,7 @@ class _MapAnomalies(_ValueAnomalies):
         return not self._is_satisfiable(op)
 
     def _find_misses(self) -> Sequence[Miss]:
+        """Return the misses among the satisfiable operations, register by register if the model has projections."""
         ops, model = [op for op in self.original.ops if self._is_satisfiable(op)], self.original.model
         if model.projections is None:
             return list(find_string_misses(ops, model.initial, self._fault_times))
@@ -314,6 +324,7 @@ class _BankAnomalies(_ValueAnomalies):
         return op.f == "read" and op.status == "ok" and self._sum_read(op) is None
 
     def _find_misses(self) -> Sequence[Miss]:
+        """Return the reads with a wrong total. If the model has no initial total, that of the first read is right."""
         reads = (op for op in interruptible(self.original.ops) if op.f == "read" and op.status == "ok" and op.returned)
         totals = [(read, total) for read in reads if (total := self._sum_read(read)) is not None]
         initial = self.original.model.initial
@@ -327,6 +338,7 @@ class _BankAnomalies(_ValueAnomalies):
         return self._classify(violation.blocked)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """Also treat overdrafts as one kind: if the blocked read shows one, forget all reads that do."""
         if self._is_overdrawn(violation.blocked):
             return remainder._replace(ops=_forget_outcomes(remainder.ops, self._is_overdrawn))
         return super().remove(violation, remainder)
@@ -355,6 +367,7 @@ class _SetAnomalies(KeyAnomalies):
         }
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
+        """Name the anomaly of the element that the violation is about, else a read's unexpected or duplicate one."""
         blocked = violation.blocked
         if violation.judge.projected_to:
             return self._anomaly_by_element.get(violation.judge.projected_to[0])
@@ -367,6 +380,11 @@ class _SetAnomalies(KeyAnomalies):
         return AnomalyName.DUPLICATE if find_duplicate(blocked.result) else None
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """Drop all elements with this anomaly from the operations and the initial set.
+
+        For a duplicate, reads are deduplicated instead. An unnamed anomaly or a malformed read is removed as in the
+        base class.
+        """
         if violation.anomaly is None or _is_malformed(violation.blocked):
             return super().remove(violation, remainder)
         ignored = {element for element, name in self._anomaly_by_element.items() if name is violation.anomaly}
@@ -405,12 +423,18 @@ class _QueueAnomalies(KeyAnomalies):
         return surplus | (dict.fromkeys(lost, AnomalyName.LOST_ELEMENT) if len(lost) > indeterminate else {})
 
     def diagnose(self, violation: Violation) -> AnomalyName | None:
+        """Name the first anomalous value's anomaly; else a stale read if a removal found nothing, or out of order."""
         values = [op.value if op.f in INSERTIONS else op.result for op in (violation.blocked, *violation.window)]
         if name := next((self._names[value] for value in values if value in self._names), None):
             return name
         return AnomalyName.STALE_READ if any(map(_found_empty, violation.window)) else AnomalyName.OUT_OF_ORDER
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
+        """Drop the operations on all values with this anomaly.
+
+        For a stale read, drop the empty removals instead, except the last of several. For a wrong order, switch to the
+        model `unordered-queue`.
+        """
         (ops, model), name = remainder, violation.anomaly
         if name is AnomalyName.STALE_READ:
             earlier = {op.call_rank for op in ops if _found_empty(op)}

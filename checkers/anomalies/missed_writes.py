@@ -151,7 +151,10 @@ class _Register:
         return replace(write, operation=replace(op, return_rank=reader.return_rank, return_time=reader.return_time))
 
     def find_missed_writes(self, observation: Observation) -> list[Update]:
-        """Return writes between that of the observed value and the read, in order of their returns."""
+        """Return writes between that of the observed value and the read, in order of their returns.
+
+        Only the MAX_WRITES_COMPARED oldest and newest are examined.
+        """
         read, sources = observation.operation, self._writes_by_value[observation.value]
         source_count = bisect_left(sources, read.call_rank, key=_call_rank)
         source_return = sources[source_count - 1].return_rank if source_count else -1
@@ -173,7 +176,8 @@ class _Register:
         """Return the miss of a read. Reads must be given in order of their returns.
 
         If it `is_repeated`, reads that do not overlap missed the same write. If the register `is_stuck`, they also
-        missed writes that were made in the meantime, and later reads do not.
+        missed writes that were made in the meantime, and later reads do not. A read that is known to be stale is
+        remembered, and counts as evidence for later ones.
         """
         oldest, newest = missed[0].operation, missed[-1].operation
         last_fault = self._last_fault_before(return_time(read))

@@ -16,7 +16,11 @@ VERSION_GOES_BACK = "a version goes back"
 
 
 def find_violated_rule(violation: Violation) -> BrokenRule:
-    """Return the rule about versions that the violation breaks, or the name of its anomaly if that says more."""
+    """Return the rule about versions that the violation breaks, or the name of its anomaly if that says more.
+
+    If neither applies, the rule is UNEXPLAINED. For a custom model, its shape then includes the kinds of the other
+    operations.
+    """
     anomaly, blocked = violation.anomaly, violation.blocked
     kind, model = _describe_kind(blocked), violation.source.model if violation.source else None
     if anomaly is not AnomalyName.LOST_WRITE and (rule := legacy_rule(violation).rule) != UNEXPLAINED:

@@ -52,7 +52,11 @@ def parse_events(lines: Iterable[bytes], fields: FieldMapper, limits: FileLimits
 
 
 def _read_rows(lines: Iterator[bytes], fields: FieldMapper, limits: FileLimits) -> Iterator[tuple[int, list[str]]]:
-    """Yield the line number and the cells of each row, starting with the header."""
+    """Yield the line number and the cells of each row, starting with the header.
+
+    Skips the lines above the header, and increases the process-wide field size limit of `csv`. Raises HistoryError if
+    there is no header or the text is malformed.
+    """
     for lines_before_header, header in enumerate(lines):
         if delimiter := detect_delimiter(header, fields.overrides.get("f", "f")):
             csv.field_size_limit(max(csv.field_size_limit(), min(limits.line_bytes, 1 << 30)))

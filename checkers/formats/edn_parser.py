@@ -173,7 +173,10 @@ class Reader:
         return any(prefix in (DISCARD, META) for _, prefix in self._prefixes)
 
     def _close(self, bracket: str) -> None:
-        """Pop the innermost collection and add it to its parent. Raises EdnError if the bracket does not match."""
+        """Pop the innermost collection and add it to its parent. Raises EdnError if the bracket does not match.
+
+        The bracket that closes the wrapper adds nothing, and ends the history.
+        """
         depth = len(self._stack)
         opened, items = self._stack[-1]
         if CLOSING_BRACKETS.get(opened) != bracket:
@@ -189,7 +192,11 @@ class Reader:
             self._add(_build_set(items) if opened == "#{" else items)
 
     def _add(self, form: Any) -> None:  # noqa: ANN401 - any EDN value
-        """Add a form to the innermost collection, after applying its pending prefixes, nearest first."""
+        """Add a form to the innermost collection, after applying its pending prefixes, nearest first.
+
+        A discarded form and metadata are dropped. If a supposed wrapper begins with neither a map nor a vector, it
+        becomes an ordinary form.
+        """
         depth = len(self._stack)
         while self._prefixes and self._prefixes[-1][0] == depth:
             _, prefix = self._prefixes.pop()
@@ -213,7 +220,10 @@ def _parse_quoted(quoted: str) -> object:
 
 
 def _apply_tag(tag: str, form: Any) -> Any:  # noqa: ANN401 - any EDN value
-    """Return a tagged form. Tags of maps and vectors are dropped, but #inst "2026" is not the string "2026"."""
+    """Return a tagged form. Tags of maps and vectors are dropped, but #inst "2026" is not the string "2026".
+
+    A pair's tag gives a `Pair`, and `#:ns` qualifies the keys of a map (EdnError for any other form).
+    """
     if tag.startswith(NAMESPACED):
         if not isinstance(form, dict):
             raise EdnError(f"{tag} before {form!r}, where a map is expected")

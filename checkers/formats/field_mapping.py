@@ -103,7 +103,10 @@ class FieldMapper:
         """Whether the JSON decoder may leave values undecoded, for a `LazyJsonTable`."""
 
     def to_events(self, record: Record, line: int) -> Sequence[Event]:
-        """Return the events of a record: none, one, or a call and its completion. Raises HistoryError."""
+        """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.
+
+        An annotation has none, and is counted. Also updates the layout, `names` and `ignored` from the record.
+        """
         if self.are_operations is None:
             self._infer_layout(record)
         elif not self.seen.issuperset(record):
@@ -202,7 +205,11 @@ class FieldMapper:
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
 
     def _infer_status(self, by_role: Record, f: str, line: int) -> Status:
-        """Infer the status of a whole operation from its type, error, result and end time. Raises HistoryError."""
+        """Infer the status of a whole operation from its type, error, result and end time. Raises HistoryError.
+
+        Without an end time, ok becomes info, and fail is an error. A read that found no key is ok, and is noted in
+        `first_not_found`.
+        """
         kind, error, result = by_role.get("type"), by_role.get("error"), by_role.get("result")
         if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
             kind = result

@@ -27,7 +27,10 @@ EXAMPLE_LINE = "0\\t:invoke\\t:read\\tnil"
 def parse_events(
     lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError."""
+    """Yield (line, event) pairs. Raises HistoryError.
+
+    A last line that may be cut off is dropped if `truncated_tail` is "drop".
+    """
     parser = OperationParser(source, limits)
     record: OperationLines | None = None
     has_newline = True

@@ -134,7 +134,7 @@ def _extract_keys(events: NumberedEvents, source: str, is_forced: bool) -> Numbe
     """Yield the events with [key value] split into `key` and `value`.
 
     Raises HistoryError for a value that is not a pair and, unless `is_forced`, for an invocation that seems to be
-    unkeyed.
+    unkeyed. A `fail` or `info` completion without a pair gets the key of its invocation instead.
     """
     keys: dict[Process, Key] = {}
     for line, event in events:

@@ -47,7 +47,10 @@ class ClientTracker:
 def parse_events(
     lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT_LIMITS, fields: FieldMapper | None = None
 ) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError."""
+    """Yield (line, event) pairs. Raises HistoryError.
+
+    Maps with nonstandard fields go through `fields`, which may turn one into no event or two.
+    """
     clients, fields = ClientTracker(), fields or FieldMapper(source)
     known_fields = set() if fields.overrides else set(STANDARD_FIELDS)  # maps with only these bypass `fields`
     for line, form in edn_parser.read_forms(lines, source, limits):
@@ -71,7 +74,7 @@ def parse_events(
 def _to_record(form: dict[Any, Any]) -> dict[str, Any]:
     """Return the map with string keys. A `:version` that is not an integer is renamed, so that it gets no role.
 
-    Such a version may be that of a program.
+    Such a version may be that of a program. Outside the key and value, an #inst becomes its timestamp string.
     """
     record = {
         keyword_name(field): value if field in (KEY, VALUE) else _unwrap_instant(value) for field, value in form.items()
@@ -90,7 +93,10 @@ def _unwrap_instant(form: Any) -> Any:  # noqa: ANN401 - any EDN value
 
 
 def _build_event(form: dict[Any, Any], clients: ClientTracker, where: str) -> Event:
-    """Convert an EDN map to an `Event`. Raises HistoryError, prefixed with `where`, if it is malformed."""
+    """Convert an EDN map to an `Event`. Raises HistoryError, prefixed with `where`, if it is malformed.
+
+    Any event of the nemesis becomes an `info` without a value.
+    """
     if keyword_name(form.get(PROCESS)) == NEMESIS:
         return Event(
             type="info",

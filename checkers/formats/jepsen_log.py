@@ -67,6 +67,8 @@ class LogParser:
     def feed(self, number: int, text: str, has_newline: bool) -> Iterator[tuple[int, Event]]:
         """Process a line. If it starts a new log entry, yield the event of the previous entry, if that was an
         operation.
+
+        Raises HistoryError for a malformed operation, or for one that belongs to a second test.
         """
         prefix = re.match(LOG_PREFIX, text)
         entry = self._parse_json_line(text) if prefix is None and text.startswith("{") else None
@@ -110,7 +112,11 @@ class LogParser:
             self._record.add(number, text, self._limits)
 
     def _is_operation(self, number: int, logger: str, message: str, has_newline: bool) -> bool:
-        """Return whether the message is an operation. Raises HistoryError if it only looks like one."""
+        """Return whether the message is an operation.
+
+        Raises HistoryError if it belongs to a second test, or only looks like an operation (TruncatedLineError unless
+        `has_newline`).
+        """
         match = re.match(OPERATION, message)
         if match is not None and (logger in OPERATION_LOGGERS or match[2] == "\t"):
             if self._has_second_test:
@@ -129,7 +135,7 @@ class LogParser:
         return False
 
     def flush(self, *, is_truncated: bool = False) -> Iterator[tuple[int, Event]]:
-        """Yield the event of the current operation, if there is one."""
+        """Yield the event of the current operation, if any, and clear it. A failed cas gets a normalized error."""
         record, self._record = self._record, None
         if record is not None:
             event = self._parser.parse(record, is_truncated=is_truncated)
@@ -149,7 +155,10 @@ def _normalize_cas_error(error: str, is_2015_format: bool) -> str:
 def parse_events(
     lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
 ) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError, also if no line is an operation."""
+    """Yield (line, event) pairs. Raises HistoryError, also if no line is an operation.
+
+    A blank file is no error. A last line that may be cut off is dropped if `truncated_tail` is "drop".
+    """
     log = LogParser(source, limits)
     has_events, is_empty, has_newline = False, True, True
     try:

@@ -54,7 +54,8 @@ class OperationParser:
     def parse(self, record: OperationLines, *, is_truncated: bool = False) -> Event:
         """Return the event that the lines describe. Raises HistoryError.
 
-        `is_truncated` means that they are the last lines of the file, and lack a final newline.
+        `is_truncated` means that they are the last lines of the file, and lack a final newline. If the value may then
+        be incomplete, the error is a TruncatedLineError. A process that is not a client gives a bare nemesis event.
         """
         line, first = record.first
         match = re.fullmatch(OPERATION, first)

@@ -114,7 +114,10 @@ class _NativeDecoder:
         self._typed: msgspec.json.Decoder[Line] | None = msgspec.json.Decoder(Line)
 
     def decode_block(self, block: bytes) -> Sequence[Event]:
-        """Decode a whole block on the fast path. Return no events if any line needs the slow path."""
+        """Decode a whole block on the fast path. Return no events if any line needs the slow path.
+
+        A line that is nested too deeply also increases Python's recursion limit, for the slow path.
+        """
         try:
             return self._typed.decode_lines(block) if self._typed else ()
         except RecursionError:
@@ -178,6 +181,7 @@ class _MappingDecoder(_NativeDecoder):
         return super().decode_block(block)
 
     def _convert_record(self, record: dict[str, Any], number: int) -> Sequence[Event]:
+        """Convert a record with the `FieldMapper`, and rebuild the typed decoder if it has learned new event fields."""
         fields = self._fields
         events = fields.to_events(record, number)
         known_fields = len(fields.seen) + len(fields.ignored)

@@ -220,7 +220,10 @@ class _Decompressor(io.RawIOBase):
         return count
 
     def _decompress_chunk(self) -> bool:
-        """Read or decompress the next chunk. Return False at the end of the file."""
+        """Read or decompress the next chunk. Return False at the end of the file.
+
+        The result replaces `_output`. Raises HistoryError if the data is corrupt, cut off, or exceeds the ratio limit.
+        """
         if self._member is None and self._bytes_produced:
             self._input = self._input.lstrip(b"\0")  # padding between members
         if not self._input:

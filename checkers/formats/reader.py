@@ -149,7 +149,10 @@ def load(
 def _add_batches(
     recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions, fields: FieldMapper
 ) -> bool:
-    """Like `_add_events`, but much faster if the events need no translation."""
+    """Like `_add_events`, but much faster if the events need no translation.
+
+    For a long list-append history, it gives the recording a `LazyJsonTable` and sets `fields.raw_values`.
+    """
     source, keyed = recording.source, conventions.keyed
     is_plain = _is_native(conventions) and keyed != "yes"
     if is_plain and keyed == "auto":
@@ -210,7 +213,10 @@ def _is_native(conventions: Conventions) -> bool:
 
 
 def _order_events(recording: Recording, form: Format, keyed: bool, order: Order) -> LoadedHistory:
-    """Build the history in file order or in timestamp order, and note any conflict between the two."""
+    """Build the history in file order or in timestamp order, and note any conflict between the two.
+
+    "auto" chooses timestamps only for joined logs without indexes.
+    """
     pairs = recording.pair()
     disorder = classify_disorder(recording, pairs) if order == "auto" and not recording.by_index else Disorder.NONE
     if order == "time" or disorder is Disorder.JOINED:

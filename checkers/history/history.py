@@ -61,7 +61,10 @@ class History:
 
     @classmethod
     def of_recording(cls, recording: Recording, pairs: Pairs | None = None) -> "History":
-        """Return the history of a columnar recording. Its events are paired unless `pairs` is given."""
+        """Return the history of a columnar recording. Its events are paired unless `pairs` is given.
+
+        Its `note` warns of times that run backwards.
+        """
         pairs = pairs or recording.pair()
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
         operations = materialize_if_short(recorded)

@@ -60,7 +60,10 @@ class ModelCheck(Struct, frozen=True):
     isolation: str | None = None
 
     def run(self) -> ModelResult:
-        """Check the history. Raises ModelError if the input is ambiguous."""
+        """Check the history, guessing the model if it is AUTO. Raises ModelError if the input is ambiguous.
+
+        The `hint` names options that may change an invalid verdict, or says that versions were ignored.
+        """
         history = self.loaded.history
         name = models.guess(history, counted=self.counts_versions) if self.model == AUTO else self.model
         outcome = self._confirm_in_time_order(self._check_with_ties(history, self.loaded.ties, name), name)
@@ -156,7 +159,11 @@ class ModelCheck(Struct, frozen=True):
         )
 
     def _check_with_unknown_initial(self, history: History, name: str, survey: ReplySurvey) -> ModelResult:
-        """Check one key with each candidate initial value. If all are rejected, return the latest violation."""
+        """Check one key with each candidate initial value. If all are rejected, return the latest violation.
+
+        Returns the first valid result. Failing that, an unknown one takes precedence over violations, unless it only
+        asks a `question`.
+        """
         rejected: list[tuple[int, ModelResult]] = []
         undecided = None
         for initial in candidate_initial_values(history):

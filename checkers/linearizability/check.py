@@ -17,7 +17,8 @@ from splitbrain.checkers.result import Result, Verdict
 def check_keys(history: History, model: Model, engine: str, all_keys: bool, meter: Meter) -> Result:
     """Check the keys one by one, and combine their results. The arguments have been validated.
 
-    Stops at the first invalid key unless `all_keys`. The verdict is unknown if no relevant operation completed.
+    Stops at the first invalid key unless `all_keys`. The verdict is unknown if no relevant operation completed. It is
+    also unknown if time runs out before an invalid key is found.
     """
     if not has_completed_operation(history, model):
         return Result(verdict=Verdict.UNKNOWN, reason="no operation completed", engine="none", operations=len(history))
@@ -43,7 +44,10 @@ def check_keys(history: History, model: Model, engine: str, all_keys: bool, mete
 def _verify_each_key(
     decisions: Iterable[tuple[History, Decision]], history: History, model: Model, engine: str, meter: Meter
 ) -> Iterator[Result]:
-    """Yield the verified result for each key's decision."""
+    """Yield the verified result for each key's decision.
+
+    Under a time limit, a rejection gets a grace period for its confirmation, and clears `meter.may_compile`.
+    """
     steps_before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None

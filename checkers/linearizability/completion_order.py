@@ -15,7 +15,8 @@ NAME = "walk"
 def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     """Return the decision if completion order is legal or the only order; None if another may be legal. O(n).
 
-    A queue or stack is never rejected here, but left to the queue engine.
+    A queue or stack is never rejected here, but left to the queue engine. The answer is OUT_OF_BUDGET if the meter runs
+    out.
     """
     operations, observes = history.operations, model.observes
     state, step = make_in_place_step(model)

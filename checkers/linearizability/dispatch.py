@@ -87,7 +87,10 @@ def _run_queue(problem: Problem) -> Decision | None:
 
 
 def _run_likely_order(problem: Problem) -> Decision | None:
-    """Accept the order that the model derives from the results if it replays. Otherwise try the model's rules."""
+    """Accept the order that the model derives from the results if it replays. Otherwise try the model's rules.
+
+    Returns None if neither decides. The rules are skipped for a short history that a compiled search can take.
+    """
     history, model, meter, *_ = problem
 
     def replay_likely_order(relevant: Sequence[Operation]) -> Decision | None:
@@ -209,7 +212,10 @@ def decide(history: History, model: Model, engine: str, meter: Meter, load: bool
 
 
 def _run_engines(problem: Problem, name: str) -> Decision:
-    """Return the decision of the named engine or, with "auto", of the first that applies and decides."""
+    """Return the decision of the named engine or, with "auto", of the first that applies and decides.
+
+    An empty history is linearizable without an engine. Raises NotApplicableError if the named engine does not decide.
+    """
     if not problem.history.columns.events:
         return Decision(Answer.LINEARIZABLE, "walk", "there is nothing to order")
     for engine in ENGINES_IN_ORDER if name == "auto" else (WING_GONG, *ENGINES_IN_ORDER):

@@ -92,7 +92,10 @@ def _list_projections(history: History, model: Model) -> Iterator[tuple[History,
 
 
 def _list_segments(history: History, model: Model) -> Iterator[History]:
-    """Yield the segments of the history from each blind write to the next, the last segment first."""
+    """Yield the segments of the history from each blind write to the next, the last segment first.
+
+    Those above MAX_SEGMENT_OPERATIONS are skipped, and it stops after MAX_TOTAL_OPERATIONS in all.
+    """
     operations = history.operations
     last = max(operations, key=lambda op: op.return_rank if op.returned else -1)
     cut_points = find_cut_points(history, last, model)

@@ -19,7 +19,11 @@ def respects_real_time(
     returned: Integers,
     latest: Integers,
 ) -> bool:
-    """Return whether `order` has each relevant completed operation once, after all that precede it on its key."""
+    """Return whether `order` has each relevant completed operation once, after all that precede it on its key.
+
+    The last three arrays must be all zeros. `returned` becomes 1 for each completed operation, for
+    `is_legal_queue_order`.
+    """
     for operation in relevant:
         position[operation] = NOT_LINEARIZED
     for number in range(len(order)):

@@ -53,7 +53,10 @@ def find_misuse(after: object, initial: Iterable[object]) -> Misuse | None:
 
 
 def _find_unevaluated(after: object, initial_states: list[object]) -> Misuse | None:
-    """Return the mistake if `after` should have been called, awaited or iterated, and None otherwise."""
+    """Return the mistake if `after` should have been called, awaited or iterated, and None otherwise.
+
+    A coroutine is closed.
+    """
     if any(type(state) is type(after) for state in initial_states):
         return None
     if isawaitable(after) or isasyncgen(after):

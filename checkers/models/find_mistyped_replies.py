@@ -164,7 +164,11 @@ class ReplyTypes:
             yield from ((field, value) for value in values if self._is_wrong(field, value))
 
     def _is_wrong(self, field: Field, value: object) -> bool:
-        """Return whether the value's type is not the field's or, if the field has none, that of no written value."""
+        """Return whether the value's type is not the field's or, if the field has none, that of no written value.
+
+        In the second case, a missing value and the types of initial values are allowed, and so is anything if nothing
+        was written.
+        """
         name = type_of(value)
         if field.types:
             return name not in field.types
@@ -356,7 +360,10 @@ def _list_typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Fi
 
 
 def _list_written_values(operation: Operation, datatype: str) -> list[object]:
-    """Return the values that an operation writes, or tries to write."""
+    """Return the values that an operation writes, or tries to write.
+
+    Null, and "" for a key-value operation, are left out.
+    """
     values: Iterable[object] = ()
     if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
         values = _list_step_values(operation, datatype, writes=True)

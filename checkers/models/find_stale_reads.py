@@ -120,7 +120,11 @@ def find_stale_observations(
 def as_anomaly(
     stale: StaleObservation, overwrites: frozenset[str], projection: tuple[Hashable, ...] = ()
 ) -> Anomaly | None:
-    """Return a stale observation as an anomaly, or None if these operations do not suffice to prove it."""
+    """Return a stale observation as an anomaly, or None if these operations do not suffice to prove it.
+
+    `overwrites` names the blind writes. `projection` holds the cell if it is a projection of the model. Otherwise, an
+    update that is not blind makes the anomaly `relaxed`.
+    """
     op, value = stale.observation.operation, format_value(stale.observation.value)
     location = f" in {format_key(stale.observation.cell)}" if projection else ""
     if stale.overwritten is None:

@@ -35,7 +35,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     """Return the name of the only model that fits the operations, or "register" if there are no operations.
 
     Pass `counted` if versions are known to count updates from 0, as in runs of the harness. Raises ModelError, which
-    names the option to use, if several models fit or none does.
+    names the option to use, if several models fit or none does. A history whose first writing transaction appends is
+    `list-append`. If no model fits, the reads of each result type are tried alone, since the others may be corrupt.
     """
     operations = operations if isinstance(operations, History) else list(operations)
     if has_appends(op.value or op.result for op in islice(operations, TRANSACTION_SAMPLE_SIZE)):
@@ -108,7 +109,10 @@ def _choose_representatives(operations: History | Iterable[Operation]) -> tuple[
 
 
 def _choose_register(operations: Operations, examples: Operations, counted: bool) -> str:
-    """Return the name of the register model to use: the versioned one if replies carry versions that start at 0."""
+    """Return "versioned-register" if versions count updates, else "cas-register" if there is a cas, else "register".
+
+    With `counted`, any versions are taken to count updates from 0. Otherwise the first operations decide.
+    """
     if any(op.version is not None for op in examples) and (
         counted or not _has_offset_versions(operations[:SAMPLE_SIZE])
     ):
@@ -143,7 +147,10 @@ def _always_fits(ops: Operations) -> bool:
 
 
 def _fits_register(ops: Operations) -> bool:
-    """Return whether reads return single written values rather than collections of them."""
+    """Return whether reads return single written values rather than collections of them.
+
+    Judges by a sample, and is also true if that has no writes, or writes collections.
+    """
     sample = ops[:SAMPLE_SIZE]
     read, written = _results(sample, "read"), [op.value for op in sample if op.f == "write"]
     written += [value for op in sample if op.f == "cas" and isinstance(op.value, tuple) for value in op.value]

@@ -91,7 +91,10 @@ def fenced_lock(initial: object = None) -> Model:
 
 
 def _fenced_step(state: State, operation: Operation) -> State | Illegal:
-    """Step a state of (holder, newest token)."""
+    """Step a state of (holder, newest token).
+
+    ILLEGAL for a release by a non-holder, or a token that does not increase.
+    """
     assert isinstance(state, tuple)
     (holder, newest), owner = state, ANONYMOUS_OWNER if operation.value is None else operation.value
     if operation.f == "release":

@@ -165,7 +165,10 @@ class Model(Hints):
     """
 
     def __post_init__(self) -> None:
-        """Raise ModelError for a malformed field. Names may be given in any collection."""
+        """Raise ModelError for a malformed field. Names may be given in any collection.
+
+        They are stored as frozensets. The first construction also saves a copy in `_original`.
+        """
         if not isinstance(self.name, str):
             raise ModelError(f"model {self.name!r}: the name must be a string, not {self.name!r}")
         for field_name in ("operations", "reads", "overwrites", "appends"):

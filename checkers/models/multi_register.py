@@ -233,7 +233,11 @@ def _make_register_projections(initial: frozenset[tuple[State, State]]) -> Proje
 
 
 def _compute_effects(operation: Operation) -> Effects:
-    """Return, for each register, the value that the operation observed and the value that it wrote, or UNSET."""
+    """Return, for each register, the value that the operation observed and the value that it wrote, or UNSET.
+
+    The observed value is CONTRADICTION if its reads disagree with each other or with its own write. A malformed
+    operation has no effects.
+    """
     effects: Effects = {}
     for writes, name, value in _micro_ops_or_empty(operation):
         before, after = effects.get(name, (UNSET, UNSET))

@@ -42,7 +42,8 @@ def normalize_history(history: History, model: Model) -> History:
     apply if booleans are also written, since some clients return the previous value.
 
     In the `kv` model, a missing key reads as "", even if the system returns null. `delete` writes "" there, and null to
-    a register. Raises ModelError for a fencing token or a `drain` that cannot be parsed.
+    a register. Raises ModelError for a fencing token or a `drain` that cannot be parsed. A parsed token becomes the
+    result of its `acquire`, and a drain becomes a series of dequeues.
     """
     unknown = _operation_names(history) - model.operations
     if unknown & DELETES and model.operations & {"put", "write"} and "txn" not in model.operations:
@@ -154,7 +155,11 @@ def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list
 def _find_refusal_replies(
     f: str, replies: Collection[object], writes_booleans: bool, model: Model
 ) -> frozenset[object]:
-    """Return the replies to operation `f` that mean that it had no effect."""
+    """Return the replies to operation `f` that mean that it had no effect.
+
+    `false` does, unless `writes_booleans`. For a CONDITIONAL operation, null and 0 may too, depending on the other
+    `replies`.
+    """
     refusals: list[object] = [] if writes_booleans else [FALSE]
     if f in CONDITIONAL and TRUE in replies:
         refusals.append(None)

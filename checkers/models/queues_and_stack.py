@@ -71,6 +71,7 @@ def merge_unobserved_values(model: Model, operations: Sequence[Operation]) -> Mo
     """Return a model with the same verdict on these operations that does not distinguish values no client received.
 
     Otherwise a search would try every order of these values, and every way for indeterminate dequeues to remove them.
+    If no value was received, it may only count elements. The model is returned unchanged if nothing can be merged.
     """
     if model.datatype not in QUEUES:
         return model

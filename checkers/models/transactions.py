@@ -76,7 +76,10 @@ def parse_transaction(operation: Operation, are_lists: bool) -> list[Transaction
 
 
 def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[TransactionStep]:
-    """Like `parse_transaction`, but do not validate or normalize the results of list reads. Raises ModelError."""
+    """Like `parse_transaction`, but do not validate or normalize the results of list reads. Raises ModelError.
+
+    An operation other than `txn` with neither argument nor result has no steps.
+    """
     invocation, reply = operation.value, operation.result
     if invocation is None and reply is None and operation.f != "txn":  # such as Jepsen's :init
         return []

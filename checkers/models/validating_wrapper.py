@@ -59,7 +59,10 @@ class ModelRaisedError(ModelError):
 
 
 def wrap_model(model: Model) -> Model:
-    """Wrap the model's functions in checks. Raises ModelError for a malformed initial state or step."""
+    """Wrap the model's functions in checks. Raises ModelError for a malformed initial state or step.
+
+    A wrapped model is returned unchanged. A modified built-in model loses the hints that may no longer hold.
+    """
     if isinstance(model.step, BuiltInStep | UserStep):
         return model
     model = _drop_stale_hints(model)
@@ -88,7 +91,10 @@ def wrap_model(model: Model) -> Model:
 
 
 def _drop_stale_hints(model: Model) -> Model:
-    """If a user has modified a built-in model, reset the inherited hints that may not hold for the modified one."""
+    """If a user has modified a built-in model, reset the inherited hints that may not hold for the modified one.
+
+    If only its initial state was replaced, that state is also frozen.
+    """
     original = model._original
     if original is None or not is_built_in(original.step):
         return model
@@ -223,6 +229,11 @@ class UserStep:
         return bool(self._key_reads)
 
     def __call__(self, state: State, operation: Operation) -> State | Illegal:
+        """Call the step on the thawed operation, and note whether it reads the key.
+
+        Raises ModelRaisedError if it raises, returns no valid state, mutates its input, changes the state in a read, or
+        answers differently on one of the calls that are repeated.
+        """
         try:
             thawed = self._thawer(operation)
             if self.model.per_key is None and operation.key is not None and not self._key_reads:
@@ -317,6 +328,7 @@ class _UserFootprint(msgspec.Struct, frozen=True, eq=False):
     thawer: _Thawer
 
     def __call__(self, operation: Operation) -> Hashable:
+        """Return the operation's footprint. Raises ModelRaisedError for an exception or an unhashable result."""
         try:
             argument = operation if is_built_in(self.model.footprint) else self.thawer(operation)
             part = None if self.model.footprint is None else self.model.footprint(argument)

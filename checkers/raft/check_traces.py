@@ -67,7 +67,8 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
     """Check Raft's invariants over the traces in `directory/<node>/`.
 
     The verdict is valid only if every node has a complete trace. Takes O(records) time; memory grows with the number of
-    entries that are not covered by snapshots.
+    entries that are not covered by snapshots. A missing or damaged trace raises no error: the verdict is unknown,
+    unless a violation is found that the gaps cannot explain.
     """
     files = {node: directory / node / TRACE for node in nodes}
     absent = [node for node, file in files.items() if file.is_symlink() or not file.is_file()]

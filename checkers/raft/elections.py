@@ -49,7 +49,7 @@ class Elections:
     def on_become_leader(self, node: NodeState, record: Record) -> None:
         """Record an election. Check that it is the term's only one, with a majority and all committed entries.
 
-        Without a shared clock, the majority is left to `finish`.
+        Without a shared clock, the majority is left to `finish`. The node adopts the record's voters, if it lists them.
         """
         term = record.term
         if record.config is not None:
@@ -93,7 +93,7 @@ class Elections:
         return best.index if best is not None else 0
 
     def record_commit(self, record: Record) -> bool:
-        """Check that later leaders had the committed entry. Return whether it is the highest commit of its term."""
+        """Return whether the commit is its term's highest. If so, store it and check that later leaders had it."""
         best = self._commits.get(record.term)
         if best is not None and record.index <= best.index:
             return False

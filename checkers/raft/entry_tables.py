@@ -47,7 +47,10 @@ class FirstSeenTable:
         self._columns = (array("q"), array("q"), array("q"))
 
     def add_or_find_conflict(self, index: int, first: int, second: int, place: int) -> tuple[int, int, int] | None:
-        """Store the integers if the index is new. If different ones are stored, return them and their place. O(1)."""
+        """Store the integers if the index is new. If different ones are stored, return them and their place. O(1).
+
+        A forgotten index is ignored. Raises TraceError for an index far beyond all others.
+        """
         firsts, seconds, places = self._columns
         position = index - self._first_index
         if position < 0:

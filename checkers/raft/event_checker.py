@@ -89,7 +89,8 @@ class Rules:
     def _on_boot(self, node: NodeState, record: Record) -> NodeState:
         """Handle a boot record and return the node's state. Check that a restarted node kept its durable state.
 
-        Raises TraceError for a record of any other kind, which `observe` passes here only after a gap in the trace.
+        Raises TraceError for a record of any other kind, which `observe` passes here only after a gap in the trace. The
+        state is reset from the record. A new name in the record replaces the node by another one.
         """
         if record.kind != "boot":
             raise TraceError(
@@ -133,7 +134,10 @@ class Rules:
             self._cluster.report(Finding.ENTRIES_LOST, (node.place, record.place), **facts)
 
     def _check_state_change(self, node: NodeState, record: Record) -> None:
-        """Check a new term, vote or commit index."""
+        """Check that the term, vote and commit index do not regress, and store them in the node.
+
+        The commit index must lie within the log. One that the node has learned is also checked against later leaders.
+        """
         report, places, name = self._cluster.report, (node.place, record.place), node.name
         if record.term < node.term:
             report(Finding.TERM_WENT_BACK, places, node=name, before=node.term, term=record.term)

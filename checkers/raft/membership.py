@@ -18,7 +18,10 @@ class Membership:
         """The configurations that leaders chose, by the index and term of their entries."""
 
     def config(self, node: NodeState, record: Record) -> None:
-        """Check a configuration that the node adopts, either as a leader's change or from its log."""
+        """Check a configuration that the node adopts, either as a leader's change or from its log.
+
+        The node's state takes it over, and keeps the previous one in `earlier_voters`.
+        """
         voters = record.config, record.outgoing
         if record.role == "leader" and record.index > node.config_index:
             self._check_change(node, record)

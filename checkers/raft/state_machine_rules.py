@@ -32,6 +32,7 @@ class StateMachines:
         """Check that the applied entry is committed, and follows the one applied before it.
 
         It must also agree with what other nodes applied at that index, and must not have been refused to its client.
+        Advances `node.applied`.
         """
         index = record.index
         if index != node.applied + 1 or index > record.commit:
@@ -57,7 +58,10 @@ class StateMachines:
         self._cluster.report(finding, (place, record.place), node=node.name, entry=record.index)
 
     def snapshot(self, node: NodeState, record: Record) -> None:
-        """Check a durable snapshot. The node restarts from it, and no longer needs earlier entries."""
+        """Check a durable snapshot. The node restarts from it, and no longer needs earlier entries.
+
+        Marks its entries as durable. With a shared clock, entries that all nodes' snapshots cover are forgotten.
+        """
         self._compare_state(node, record)
         self._replication.save(node, record)
         node.snapshot = record.index
@@ -67,7 +71,10 @@ class StateMachines:
             self._applied.forget(min_snapshot)
 
     def install(self, node: NodeState, record: Record) -> None:
-        """Check a leader's snapshot, which is not durable yet. Later entries stay if the log has its last entry."""
+        """Check a leader's snapshot, which is not durable yet. Later entries stay if the log has its last entry.
+
+        Otherwise the log now ends at the snapshot. Either way, `node.applied` moves to its index.
+        """
         index, term = record.index, record.entry_term or 0
         if index < node.applied:
             facts = {"node": node.name, "applied": node.applied, "entry": index}
@@ -118,7 +125,11 @@ class StateMachines:
         self._cluster.report(Finding.REFUSED_BUT_APPLIED, (refused, applied), entry=index)
 
     def read(self, node: NodeState, record: Record) -> None:
-        """Check that reads were served from a state with everything that was committed before they arrived."""
+        """Check that reads were served from a state with everything that was committed before they arrived.
+
+        A quorum read must also be confirmed by a majority in a new round, and a leader must have committed an entry of
+        its term. Local reads are not checked, and freshness only with a shared clock.
+        """
         places = (self._elections.election_place(record.term), record.place)
         if node.reads == "local":
             return  # stale on purpose

@@ -186,7 +186,10 @@ def _require_fields(record: Record, fields: Iterable[str], node: str, line: int)
 
 
 def _read_blocks(path: Path) -> Iterator[bytes]:
-    """Yield the file in blocks of whole lines. An unterminated last line is dropped: nothing depended on it yet."""
+    """Yield the file in blocks of whole lines. An unterminated last line is dropped: nothing depended on it yet.
+
+    Raises msgspec.DecodeError for a line that is too long.
+    """
     rest = b""
     with path.open("rb") as file:
         while block := file.read(_BLOCK_BYTES):

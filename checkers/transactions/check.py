@@ -42,7 +42,8 @@ def check_isolation(
 ) -> Result:
     """Check whether the history satisfies an isolation level, by default the strongest. Raises ModelError.
 
-    O(n) for lists, unless snapshot isolation requires ordering appends that no transaction read.
+    O(n) for lists, unless snapshot isolation requires ordering appends that no transaction read. The result also covers
+    the other levels. The verdict is unknown if no transaction succeeded, or if the budget runs out first.
     """
     requested = STRICT_SERIALIZABLE if isolation is None else get_level(isolation)
     backend = backend or (load_numba_backend() if len(history) >= JIT_MIN_OPERATIONS else None) or get_python_backend()
@@ -100,7 +101,10 @@ class _LevelChecker:
                 self._budget_errors[READ_UNCOMMITTED] = str(error)
 
     def _allow_dirty_reads(self) -> None:
-        """Decide read-uncommitted again, ignoring the writes that may have been rolled back after they were read."""
+        """Decide read-uncommitted again, ignoring the writes that may have been rolled back after they were read.
+
+        Earlier anomalies no longer rule out that level, and `_transactions` is replaced by its dirty variant.
+        """
         level, clean = READ_UNCOMMITTED, self._transactions
         self._anomalies = [
             msgspec.structs.replace(anomaly, rules_out=[name for name in anomaly.rules_out if name != level.name])
@@ -118,7 +122,11 @@ class _LevelChecker:
         return not holds and not any(level.name in anomaly.rules_out for anomaly in self._anomalies)
 
     def _decide(self, level: Level) -> None:
-        """Find an anomaly or a witness for the level. Raises BudgetExceededError."""
+        """Find and store anomalies or a witness for the level. Raises BudgetExceededError.
+
+        Searches for an order of the writes if the level needs one. Read-uncommitted gets a witness only from
+        `_allow_dirty_reads`.
+        """
         require_budget(self._meter)
         graph = LevelGraph(self._transactions, level)
         if graph.has_cycle:

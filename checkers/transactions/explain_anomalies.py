@@ -50,7 +50,10 @@ class ProofBuilder:
         self._position_cache: dict[int, dict[object, int]] = {}
 
     def explain_flawed_reads(self, checked_level: Level = levels.STRICT_SERIALIZABLE) -> Iterator[IsolationAnomaly]:
-        """Yield an example of each kind of read that is wrong in any order of the transactions."""
+        """Yield an example of each kind of read that is wrong in any order of the transactions.
+
+        Only kinds that `checked_level` forbids are included.
+        """
         reads, others = self._transactions.versions.flaw_read, self._transactions.versions.flaw_other
         for flaw, (name, common_name, weakest) in _FLAWS.items():
             read, other = int(reads[flaw]), int(others[flaw])
@@ -82,7 +85,10 @@ class ProofBuilder:
         return replace(anomaly, cycle=edges, shortest=is_shortest)
 
     def explain_cases(self, cycles: Sequence[Cycle]) -> IsolationAnomaly:
-        """Return the anomaly in which every order of the writes has one of these cycles. The mildest names it."""
+        """Return the anomaly in which every order of the writes has one of these cycles. The mildest names it.
+
+        For lists, its name is always overlapping-writers, plus any time suffix.
+        """
         cycles = sorted(
             dict.fromkeys(map(tuple, cycles)), key=lambda cycle: -CYCLE_NAMES.index(levels.classify_cycle(cycle))
         )
@@ -113,7 +119,10 @@ class ProofBuilder:
     def _build_anomaly(
         self, name: str, common_name: str, sentence: str, forbidding: Iterable[Level], involved: Iterable[int]
     ) -> IsolationAnomaly:
-        """Return an anomaly that rules out the `forbidding` levels, showing up to MAX_ROWS `involved` transactions."""
+        """Return an anomaly that rules out the `forbidding` levels, showing up to MAX_ROWS `involved` transactions.
+
+        The rule lost-update is titled "G-single (lost update)".
+        """
         steps = {index: self._transactions.steps(index) for index in sorted([*dict.fromkeys(involved)][:MAX_ROWS])}
         title = name.replace("lost-update", "G-single")
         common_name = common_name if title == name else "lost update"

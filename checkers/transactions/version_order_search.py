@@ -89,7 +89,10 @@ class VersionOrderSearch:
                 self._dirty_keys.update(self._key[self._first_step[transaction] : self._first_step[transaction + 1]])
 
     def _order_pair(self, pair: WriteOrder, may_guess: bool) -> _Reason | None:
-        """Order two writes, or reverse a guess that prevents it. Return the conflict if no guess is to blame."""
+        """Order two writes, or reverse a guess that prevents it. Return the conflict if no guess is to blame.
+
+        If both orders are possible, it guesses, or does nothing unless `may_guess`.
+        """
         reason = self._find_conflict(pair[::-1])
         conflict = self._find_conflict(pair)
         if reason is None and conflict is not None:

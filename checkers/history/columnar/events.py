@@ -98,7 +98,7 @@ class Recording:
             self.add([line for line, _ in batch], [event for _, event in batch])
 
     def add(self, lines: Sequence[int], events: Sequence[Event]) -> None:
-        """Add a batch of events, with their line numbers."""
+        """Validate a batch of events, append them with their line numbers, and charge their memory to the meter."""
         before = len(self.code)
         processes, types, names = [e.process for e in events], [e.type for e in events], [e.f for e in events]
         if not (PROCESS_TYPES.issuperset(map(type, processes)) and set(map(type, names)) <= {str} and all(names)):
@@ -291,7 +291,11 @@ class Recording:
             raise BudgetExceededError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
 
     def pair(self) -> Pairs:
-        """Order the events and pair each invocation with its completion."""
+        """Order the events and pair each invocation with its completion.
+
+        Changes the recording in place: sorts it by index if `by_index`, converts fractional times to nanoseconds and,
+        if `replies_have_arguments`, fills in missing arguments.
+        """
         if self._fractional_times is not None:
             self.time, self._fractional_times = to_nanoseconds(self._fractional_times), None
         if self.by_index and not self._ascending:

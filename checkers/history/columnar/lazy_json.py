@@ -29,6 +29,7 @@ class LazyJsonTable(ValueTable):
         self.text, self.starts = bytearray(), array("q", [0])
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
+        """Append the values as JSON text and return new codes. A batch with UNSET is encoded as in `ValueTable`."""
         types = set(map(type, values))
         if UnsetType in types:  # a field other than `value`
             return super().codes(values)

@@ -44,7 +44,7 @@ class ValueTable:
         return array("q", [UNSET_CODE if value is UNSET else self.code(value) for value in values])
 
     def code(self, value: object) -> Code:
-        """Return the code of a value. Raises NotAValueError."""
+        """Return the code of a value, adding it to the table if necessary. Raises NotAValueError."""
         cls = type(value)
         if cls is int and -MAX_INLINE_INTEGER <= value < MAX_INLINE_INTEGER:  # type: ignore[operator]
             return value << KIND_BITS | INTEGER  # type: ignore[operator]
@@ -60,7 +60,10 @@ class ValueTable:
         return self._intern(exact_key(frozen), frozen)
 
     def freeze_value(self, value: object) -> object:
-        """Return the frozen value. Raises NotAValueError if it cannot be frozen or is nested too deeply."""
+        """Return the frozen value. Raises NotAValueError if it cannot be frozen or is nested too deeply.
+
+        Increases Python's recursion limit if the value needs it.
+        """
         levels = nesting_depth(value, self.limits.nesting)
         if levels > self.limits.nesting:
             raise NotAValueError(f"has {too_deep_message(self.limits)}")

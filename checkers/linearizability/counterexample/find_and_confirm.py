@@ -39,7 +39,8 @@ def find_counterexample(
 ) -> Violation | None:
     """Return the violation in a rejected history, or None if the Wing-Gong search does not confirm it in the budget.
 
-    The history has only relevant operations. `span` is when the whole run began and ended.
+    The history has only relevant operations. `span` is when the whole run began and ended. If the minimized candidate
+    turns out to be linearizable, the whole history is confirmed instead.
     """
     steps_per_test = STEPS_PER_TEST + STEPS_PER_OPERATION * len(history) + 2 * meter.steps
     oracle = Oracle(model, meter.part(steps=MAX_FULL_TESTS * steps_per_test, share=MINIMIZATION_SHARE), steps_per_test)
@@ -93,7 +94,10 @@ def confirm_core(
     meter: Meter,
     span: TimeSpan,
 ) -> Violation | None:
-    """Return the decision's core as a violation if the Wing-Gong search rejects it, even after the budget ran out."""
+    """Return the decision's core as a violation if the Wing-Gong search rejects it, even after the budget ran out.
+
+    Returns None if it does not, or if the decision has no core. The violation's prefix is taken from `relevant`.
+    """
     if not decision.core or decision.blocked < 0:
         return None
     blocked = history.operations[decision.blocked]

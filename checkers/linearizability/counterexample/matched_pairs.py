@@ -46,7 +46,8 @@ def drop_early_pairs(history: History, model: Model, is_rejected: Callable[[Hist
 def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
     """Return the indexes of the matched pairs, in the order in which they may be deleted, and all others. O(n).
 
-    A dequeue that found the queue empty changes nothing, and is a pair by itself.
+    A dequeue that found the queue empty changes nothing, and is a pair by itself. If an enqueue of null stays
+    unmatched, no pairs are returned.
     """
     returned = [~code for code in interruptible(history.columns.events) if code < 0]
     adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)

@@ -45,7 +45,10 @@ class Oracle(msgspec.Struct, frozen=True):
         return self.decide(candidate).answer is Answer.NOT_LINEARIZABLE
 
     def decide(self, candidate: History, engine: str = "auto") -> Decision:
-        """Return an engine's decision on the candidate, within `steps_per_test`."""
+        """Return an engine's decision on the candidate, within `steps_per_test`.
+
+        The steps are charged to the shared meter, and a test that runs out is noted in `undecided_sizes`.
+        """
         if not self.meter.read_clock():
             return Decision(Answer.OUT_OF_BUDGET, engine)
         test_meter = self.meter.part(steps=self.steps_per_test)
@@ -110,7 +113,10 @@ def minimize_freely(part: History, oracle: Oracle) -> Subhistory:
 def _cut_at_latest_write(
     part: History, first_write: Operation | None, blocked: Operation, oracle: Oracle, try_every_cut: bool
 ) -> tuple[History, Operation | None]:
-    """Return the history from the latest blind write after which it is still rejected, and that write."""
+    """Return the history from the latest blind write after which it is still rejected, and that write.
+
+    Returns `part` and `first_write` if no cut helps. A long history is only sampled for cuts, unless `try_every_cut`.
+    """
     if not oracle.model.overwrites:
         return part, first_write
     if len(part) > MAX_EXHAUSTIVE_CUTS and not try_every_cut:
@@ -144,7 +150,10 @@ def _delete_values_and_reads(part: History, first_write: Operation | None, oracl
 def _delete_value_groups(
     history: History, values_of: ValuesOf, first_write: Operation | None, oracle: Oracle
 ) -> History:
-    """Delete as many connected groups of values as possible, with all their operations."""
+    """Delete as many connected groups of values as possible, with all their operations.
+
+    The group of `first_write` stays, and so do operations for which `values_of` is None.
+    """
     groups = group_by_value(history, values_of)
     kept = [index for index, op in enumerate(history) if values_of(op) is None]
     if first_write is not None:
@@ -156,7 +165,10 @@ def _delete_value_groups(
 
 
 def group_by_value(history: History, values_of: ValuesOf) -> list[Indexes]:
-    """Return the indexes of the operations, grouped by value. An operation on several values joins their groups."""
+    """Return the indexes of the operations, grouped by value. An operation on several values joins their groups.
+
+    An operation with no values is a group by itself, and one for which `values_of` is None is left out.
+    """
     group_of: dict[State, list[State]] = {}
     for op in history:
         merged: list[State] = []

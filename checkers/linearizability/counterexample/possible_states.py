@@ -148,7 +148,10 @@ class _StateEnumerator:
         used: Used,
         waiting: list[tuple[frozenset[int], object, Used]],
     ) -> None:
-        """Add the configuration after `op`, if that is legal and new, and append it to `waiting`."""
+        """Add the configuration after `op`, if that is legal and new, and append it to `waiting`.
+
+        Raises _LimitExceededError above MAX_STATES.
+        """
         after = self._step(state, op)
         if isinstance(after, Illegal):
             return
@@ -169,7 +172,10 @@ def _returns(operation: Operation) -> bool:
 def _add_configuration(
     configurations: dict[tuple[frozenset[int], object], list[Used]], key: tuple[frozenset[int], object], used: Used
 ) -> bool:
-    """Add a configuration unless a known one used no more indeterminate operations. Return whether it was added."""
+    """Add a configuration unless a known one used no more indeterminate operations. Return whether it was added.
+
+    Known ones that it improves on are removed.
+    """
     uses = configurations.setdefault(key, [])
     if any(all(map(int.__le__, other, used)) for other in uses):
         return False

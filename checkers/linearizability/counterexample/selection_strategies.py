@@ -54,7 +54,10 @@ class Candidate(NamedTuple):
 
 
 def choose_queue_core(history: History, decision: Decision, oracle: Oracle) -> Candidate | None:
-    """Return the core that the queue engine names, whichever engine has rejected the history."""
+    """Return the core that the queue engine names, whichever engine has rejected the history.
+
+    Returns None if there is no such core, or if values repeat and an earlier prefix fails.
+    """
     if oracle.model.datatype in QUEUES and not decision.core_must_not_shrink:
         decision = oracle.decide(history)
     if not decision.core_must_not_shrink or not decision.core:
@@ -86,7 +89,10 @@ def minimize_register_core(history: History, blocked: int, decision: Decision, o
 
 
 def choose_by_rules(history: History, blocked: int, decision: Decision, oracle: Oracle) -> Candidate | None:
-    """Return the few operations that conflicting versions or the model's rules name, if they are the first failure."""
+    """Return the few operations that conflicting versions or the model's rules name, if they are the first failure.
+
+    They are minimized. If the budget runs out, the rules' core is returned as it is, and may not be the first.
+    """
     model = oracle.model
     if decision.core_conflicts_by_version and model.with_gaps is not None:
         if not decision.core or not is_first_failure(history, blocked, decision, oracle):
@@ -119,7 +125,10 @@ def _reuse_anomaly(history: History, blocked: int, decision: Decision) -> Anomal
 def _minimize_anomaly(
     anomaly: Anomaly, history: History, blocked: int, decision: Decision, oracle: Oracle
 ) -> Candidate | None:
-    """Return the minimized core of an anomaly, or None if the history had failed earlier for another reason."""
+    """Return the minimized core of an anomaly, or None if the history had failed earlier for another reason.
+
+    The core first gains the writes that enabled its cas. A long counter's core is not minimized.
+    """
     model = oracle.model
     known_at, anomaly = _find_first_proof(history, blocked, anomaly, model, oracle.meter)
     core, core_oracle = History(anomaly.core, history.source), oracle.with_model(anomaly.judge(model))
@@ -147,6 +156,7 @@ def _find_first_proof(
     """Return the first operation whose return proves the anomaly, and the anomaly as it was known then.
 
     An update that was pending when the last operation of the anomaly returned may be known to have failed only later.
+    Returns `blocked` and `anomaly` if none of the next MAX_LATER_RETURNS returns is found to prove it in time.
     """
     assert model.find_anomaly is not None, "it found this anomaly"
     returned = list_by_return(history)
@@ -160,7 +170,11 @@ def _find_first_proof(
 
 
 def minimize_prefix(history: History, blocked: int, decision: Decision, oracle: Oracle) -> Candidate:
-    """Find the shortest failing prefix, and minimize it. This applies to any history."""
+    """Find the shortest failing prefix, and minimize it. This applies to any history.
+
+    A failing projection or suffix of the engine's prefix is tried first. If the shortest prefix is another one, the
+    model's rules are tried on it before it is minimized.
+    """
     if is_prefix_minimal(decision, oracle.model) or decision.rejected_only_a_part:
         is_cheap = len(history) <= MAX_SHORT_HISTORY and not decision.rejected_only_a_part
         example = _minimize_part(history.prefix(blocked), history.operations[blocked], oracle, is_cheap)
@@ -189,7 +203,10 @@ def _minimize_part(prefix: History, blocked: Operation, oracle: Oracle, is_cheap
 
 
 def _minimize_whole(prefix: History, blocked: Operation, decision: Decision, oracle: Oracle) -> Subhistory:
-    """Minimize a failing prefix, starting from the engine's core or from a projection if one of them is rejected."""
+    """Minimize a failing prefix, starting from the engine's core or from a projection if one of them is rejected.
+
+    If the model's `with_gaps` variant rejects the prefix, that variant is used instead of either.
+    """
     model, gapped = oracle.model, oracle.model.with_gaps
     if gapped is not None:
         part = prefix.part([index for index, op in enumerate(prefix) if gapped.is_relevant(op)])

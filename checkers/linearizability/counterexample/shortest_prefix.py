@@ -45,7 +45,8 @@ def find_shortest_failing_prefix(
 ) -> tuple[int, Decision]:
     """Return the operation that ends the shortest rejected prefix, or one soon after it, and the decision on it.
 
-    Takes O(log n) decisions, or two in a long history.
+    Takes O(log n) decisions, or two in a long history. If the budget runs out, the prefix may be longer, or end at
+    `blocked` without having been rejected again.
     """
     returned = list_by_return(history)
     high = returned.index(blocked)

@@ -35,7 +35,10 @@ class Total(NamedTuple):
 
 
 def summarize_additions(example: Subhistory, explanation: str, initial: int, meter: Meter) -> tuple[Subhistory, str]:
-    """Return a short counterexample with the same contradiction and its explanation, or the given ones."""
+    """Return a short counterexample with the same contradiction and its explanation, or the given ones.
+
+    The short one comes with its own model, which allows for any effect of the omitted additions.
+    """
     operations = list(example.operations)
     adds = [op for op in operations if op.f == "add"]
     if len(operations) <= MAX_UNSUMMARIZED or any(type(op.value) is not int for op in interruptible(adds)):

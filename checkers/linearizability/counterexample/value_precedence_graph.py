@@ -58,7 +58,7 @@ def build_value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGr
     """Return a graph of formatted values, each with its `operations` and whether it was `written`. O(values^2).
 
     Returns None unless the model is a register of single values in which no value has two possible writers. Edges have
-    `first` and `second`, as in `Edge`.
+    `first` and `second`, as in `Edge`. The result is also None if there are no known values, or more than MAX_VALUES.
     """
     import networkx as nx
 

@@ -33,7 +33,10 @@ WHY_BLOCKING = {k.FIFO: "had been enqueued first", k.LIFO: "was on top of it", k
 
 
 def decide(history: History, model: Model, meter: Meter, backend: Backend) -> Decision | None:
-    """Return the decision, or None if the sweep is inconclusive. A negative one almost always has a small core."""
+    """Return the decision, or None if the sweep is inconclusive. A negative one almost always has a small core.
+
+    A rejection is usually narrowed to the shortest failing prefix. The answer may be OUT_OF_BUDGET.
+    """
     size, events = WORDS_PER_OPERATION * backend.word_bytes * len(history), len(history.columns.events)
     try:
         if not meter.spend(len(history), size):
@@ -52,7 +55,10 @@ def decide(history: History, model: Model, meter: Meter, backend: Backend) -> De
 
 
 def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callable[[int], _PrefixSweeper]") -> Decision:
-    """Return the decision on the shortest failing prefix, unless removals pending there make its core large."""
+    """Return the decision on the shortest failing prefix, unless removals pending there make its core large.
+
+    In that case, or if the budget runs out, returns `decision`. `prefix(n)` creates a sweeper of the first n events.
+    """
     events = history.columns.events
     low, high, stride = 0, events.index(~decision.blocked) + 1 if decision.core else len(events), 1
     try:
@@ -120,7 +126,11 @@ class _PrefixSweeper:
         return int(self._scalars[k.STUCK])
 
     def _sweep(self, *, on_credit: bool = False, leftovers: bool = True) -> int:
-        """Sweep the prefix from the start, and return the removal that got stuck, or NONE."""
+        """Sweep the prefix from the start, and return the removal that got stuck, or NONE.
+
+        `on_credit` makes a failure certain, but builds no witness. Without `leftovers`, elements that no removal
+        returned are ignored.
+        """
         scalars, count, new_array = self._scalars, len(self._operations), self._create_array
         self._arrays = self._arrays._replace(previous=new_array(k.NONE), owed=new_array())
         self._arrays.previous[count] = scalars[k.TOP] = count
@@ -154,7 +164,10 @@ class _PrefixSweeper:
         return _reject(sorted(core), _describe_surplus_removal(others), removal)
 
     def _reject_stuck_removal(self) -> Decision:
-        """Explain why the last sweep got stuck. A contradiction without leftovers is preferred to a large one."""
+        """Explain why the last sweep got stuck. A contradiction without leftovers is preferred to a large one.
+
+        This may sweep again. If no blockers are found, the rejection has no core.
+        """
         stuck = int(self._scalars[k.STUCK])
         decision = self._find_blockers(stuck, leftovers=False) or self._find_blockers(stuck, leftovers=True)
         if (decision is None or len(decision.core) > SMALL_CORE) and (stuck := self._sweep(leftovers=False)) != k.NONE:
@@ -162,7 +175,11 @@ class _PrefixSweeper:
         return decision or _reject((), "", -1)
 
     def _find_blockers(self, stuck: int, *, leftovers: bool) -> Decision | None:
-        """Return the decision whose core is the elements that blocked a removal, or None if they do not suffice."""
+        """Return the decision whose core is the elements that blocked a removal, or None if they do not suffice.
+
+        The core also has the removal, and the adds and removals that the proof needs. Leftovers count as blockers only
+        if `leftovers`.
+        """
         sweep, scalars, chosen, passed = self._arrays, self._scalars, self._create_array(), self._create_array()
         deadline = sweep.ret[stuck]
         scalars[k.NO_LEFTOVERS], scalars[k.COVERED_UNTIL], scalars[k.BEST_UNTIL] = not leftovers, scalars[k.SINCE], 0

@@ -87,7 +87,11 @@ def sweep_queue(sweep: Sweep, queue: Queue, begin: int, end: int) -> int:
 
 
 def serve_removals(sweep: Sweep, queue: Queue, event: int) -> None:
-    """Linearize the waiting dequeues that nothing blocks."""
+    """Linearize the waiting dequeues that nothing blocks.
+
+    Blocking leftovers are removed by indeterminate dequeues if possible. A dequeue's enqueue is linearized first if it
+    is still pending.
+    """
     waiting, held = queue.waiting, queue.held
     while waiting[0]:
         key, removal = waiting[1] >> KEY_SHIFT, waiting[1] & NUMBER

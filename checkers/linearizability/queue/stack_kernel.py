@@ -96,7 +96,10 @@ def pop_deadline(sweep: Sweep, push: int) -> int:
 
 
 def linearize_push(sweep: Sweep, stack: Stack, push: int, event: int) -> None:
-    """Linearize a returning push: now, or just before the lowest block that its element sinks below."""
+    """Linearize a returning push: now, or just before the lowest block that its element sinks below.
+
+    The element then joins the block below it or starts a new one.
+    """
     end, due, pop = len(sweep.role), pop_deadline(sweep, push), sweep.removal[sweep.value[push]]
     above, block = end, sweep.scalars[TOP]
     while pop_deadline(sweep, block) < due and stack.since[block] > sweep.call[push]:

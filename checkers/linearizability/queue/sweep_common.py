@@ -52,7 +52,10 @@ class Sweep(NamedTuple):
 
 
 def match_operations(sweep: Sweep, stock: Integers, begin: int, end: int) -> int:
-    """Find the add and the removal of each value. A removal is STUCK if its value was not added often enough."""
+    """Find the add and the removal of each value. A removal is STUCK if its value was not added often enough.
+
+    Also fills `call` and `ret`, and sets HAS_REPEATS. `stock` counts the adds of each value minus its removals.
+    """
     for event in range(begin, end):
         code = sweep.events[event]
         operation = code if code >= 0 else ~code
@@ -144,7 +147,7 @@ def can_remove_leftovers(sweep: Sweep, removal: int, leftovers: int, event: int)
 
 
 def remove_leftover(sweep: Sweep) -> None:
-    """Linearize the next unused indeterminate removal."""
+    """Linearize the next unused indeterminate removal. Does nothing with ON_CREDIT."""
     if not sweep.scalars[ON_CREDIT]:
         append_to_order(sweep, sweep.indeterminate[sweep.scalars[USED]])
         sweep.scalars[USED] += 1
@@ -187,7 +190,8 @@ def choose_blockers(sweep: Sweep, stuck: int, chosen: Integers, leftovers: Integ
     """Choose the fewest adds such that, from SINCE on, one of their elements certainly blocks the stuck removal.
 
     The nth leftover counts until the nth indeterminate removal is called: until then, one of the first n is present.
-    COVERED_UNTIL stays at the first event at which none of them blocks.
+    COVERED_UNTIL stays at the first event at which none of them blocks. The adds are appended to `chosen`, and every
+    blocking leftover to `leftovers`.
     """
     scalars = sweep.scalars
     for event in range(begin, end):

@@ -74,7 +74,10 @@ def _reject_by_pair(operations: Sequence[Operation], indexes: Sequence[int], mod
 
 
 def _extract_versions(operations: Sequence[Operation]) -> "array[int]":
-    """Return the version that each operation reported, or NO_VERSION."""
+    """Return the version that each operation reported, or NO_VERSION.
+
+    Unless they come from a columnar recording, those beyond MAX_VERSION count as NO_VERSION.
+    """
     if isinstance(operations, RecordedOperations) and operations.recording.version:
         return gather(operations.recording.version, operations.ends)
     versions = (op.version for op in interruptible(operations))

@@ -134,7 +134,10 @@ def explain_contradiction(operations: Sequence[Operation], model: Model) -> str:
 
 
 def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
-    """Return whether the columns are linearizable, with the evidence. O(n log n), about 15 words per operation."""
+    """Return whether the columns are linearizable, with the evidence. O(n log n), about 15 words per operation.
+
+    The answer has `applies` false if an observed value has several possible writers.
+    """
     kind, old, new, call, ret, initial, values = msgspec.structs.astuple(columns)
     compile_kernel, filled, count = backend.compile, backend.filled, len(kind)
 

@@ -24,7 +24,8 @@ MAX_INTERPRETED_STEPS = 100_000  # about a second, after which loading the compi
 def decide(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
     """Search interpreted for a short while, then compiled if numba is installed, and return the decision.
 
-    `precheck` tries to reject the history quickly, without searching all of it.
+    `precheck` tries to reject the history quickly, without searching all of it. Without `meter.may_compile`, it stays
+    interpreted unless the compiled search is ready.
     """
     if not backend.compiled:
         limited_meter = meter.part(steps=meter.at_most(MAX_INTERPRETED_STEPS))
@@ -39,7 +40,10 @@ def decide(history: History, model: Model, meter: Meter, backend: Backend, prech
 
 
 def _run_search(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
-    """Search the whole history on one backend, and return the decision."""
+    """Search the whole history on one backend, and return the decision.
+
+    It is OUT_OF_BUDGET if the layout alone exceeds the memory budget.
+    """
     try:
         search = _create_search(history, model, meter, backend, precheck)
     except MemoryBudgetError as error:

@@ -75,7 +75,11 @@ class Layout:
         self.scalars.key_begun = 0
 
     def start_pass(self, width: int, steps_per_event: int, saves_writes: int = False) -> None:
-        """Begin another pass over the current key."""
+        """Begin another pass over the current key.
+
+        It keeps `width` configurations (0: all), and is limited to `steps_per_event` on average. For `saves_writes`,
+        see `prune_frontier.compute_cost`.
+        """
         scalars = self.scalars
         scalars.width, scalars.pass_limit = width, scalars.steps + steps_per_event * scalars.event_count
         scalars.pass_begun, scalars.saves_writes = 0, int(saves_writes)

@@ -67,7 +67,10 @@ def encode_model(model: Model, kinds: Sequence[Operation]) -> Encoding | None:
 
 
 def _encode_register(initial: State, kinds: Sequence[Operation], number: Interner | None = None) -> Encoding:
-    """Encode a register as one word: the number of its value."""
+    """Encode a register as one word: the number of its value.
+
+    `number` is a numbering of values to use and extend, in which `initial` is 0.
+    """
     number = number or Interner({initial: 0})
 
     def compile_operation(op: Operation) -> Program:
@@ -86,7 +89,10 @@ def _encode_register(initial: State, kinds: Sequence[Operation], number: Interne
 
 
 def _encode_versioned_register(initial: tuple[State, int], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a register and its version. No update may give a version another value than a reply reported."""
+    """Encode a register and its version. No update may give a version another value than a reply reported.
+
+    Returns None if a version is not an integer that fits into a word.
+    """
     if type(initial[1]) is not int or any(
         abs(version or 0) >> BITS for version in (initial[1], *(op.version for op in kinds))
     ):
@@ -105,7 +111,10 @@ def _encode_versioned_register(initial: tuple[State, int], kinds: Sequence[Opera
 
 
 def _encode_revision_register(initial: tuple[State, int], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a register, with a second word for its version."""
+    """Encode a register, with a second word for its version.
+
+    Returns None if the initial state has a version, or a version does not fit into a word.
+    """
     is_replaced = initial[1] != NO_VERSION  # the step still has the initial value that it was made with
     if is_replaced or any(abs(op.version or 0) >> BITS for op in kinds):
         return None
@@ -138,7 +147,10 @@ def _encode_lock(initial: State, kinds: Sequence[Operation]) -> Encoding:
 
 
 def _encode_fenced_lock(initial: tuple[State, State], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a fenced lock as its holder and the rank of the newest token among all tokens."""
+    """Encode a fenced lock as its holder and the rank of the newest token among all tokens.
+
+    Returns None if the initial token is neither an integer nor null.
+    """
     holder, newest = initial
     if not isinstance(newest, int | None):
         return None
@@ -183,7 +195,11 @@ def _encode_multi_register(initial: frozenset[tuple[State, State]], kinds: Seque
 
 
 def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a word for each key: the number of its string, or ABSENT for any string that no get can observe."""
+    """Encode a word for each key: the number of its string, or ABSENT for any string that no get can observe.
+
+    `start` is the string of a new key. Returns None without it, for a non-empty `initial`, for a value that is not a
+    string, or if there are too many keys or characters.
+    """
     strings = [op.result if op.f == "get" else op.value for op in interruptible(kinds)]
     is_wide = len({op.key for op in kinds}) > MAX_VECTOR_WORDS
     if initial or is_wide or start is None or not {str}.issuperset(map(type, strings)):
@@ -217,7 +233,7 @@ def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[O
 
 
 def _encode_set(initial: frozenset[State], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a set with a bit for each element."""
+    """Encode a set with a bit for each element, or return None above MAX_SET_ELEMENTS."""
     known = initial | {op.value for op in kinds if op.f != "read"}
     if len(known) > MAX_SET_ELEMENTS:
         return None
@@ -244,7 +260,7 @@ def _encode_set(initial: frozenset[State], kinds: Sequence[Operation]) -> Encodi
 
 
 def _encode_counter(initial: int, kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a counter as one word: the sum of the additions."""
+    """Encode a counter as one word: the sum of the additions. None if a number is too large or not an integer."""
     programs = []
     for op in interruptible(kinds):
         program = []
@@ -263,7 +279,10 @@ def _encode_counter(initial: int, kinds: Sequence[Operation]) -> Encoding | None
 def _encode_queue(
     add_opcode: int, remove_opcode: int, initial: tuple[State, ...], kinds: Sequence[Operation]
 ) -> Encoding:
-    """Encode a queue or stack with a word for each element. Null is 0, which is also what an empty vector yields."""
+    """Encode a queue or stack with a word for each element. Null is 0, which is also what an empty vector yields.
+
+    The opcodes select the discipline; with INSERT, it is a priority queue.
+    """
     held = [*initial, *(op.value for op in kinds if op.f in INSERTIONS)]
     values = [*dict.fromkeys([None, *(sorted(held, key=priority_key) if add_opcode == INSERT else held)])]
     number, direction = Interner(zip(values, range(len(values)), strict=True)), -1 if add_opcode == INSERT else 1
@@ -285,7 +304,7 @@ def _encode_unordered_queue(initial: tuple[Bag, int], kinds: Sequence[Operation]
     """Encode an unordered queue as two totals, then a count for each value.
 
     The totals are the indeterminate dequeues of the current run (see `models.queues_and_stack._unordered_step`), and
-    the elements that remain after them.
+    the elements that remain after them. Returns None above MAX_VECTOR_WORDS values.
     """
     leaving, staying, counts = 0, 1, Counter(value for value, _ in initial[0])
     values = dict.fromkeys([*counts, *(require_not_null(op.value) for op in kinds if op.f in INSERTIONS)])

@@ -97,7 +97,10 @@ class FrontierSearch:
         self._outside_decision: Decision | None = None  # from a precheck or the depth-first search, not from a pass
 
     def decide_key(self, key_index: int, meter: Meter) -> Decision:
-        """Return the decision for a key. Keys are numbered by size, the smallest first."""
+        """Return the decision for a key. Keys are numbered by size, the smallest first.
+
+        Searches the keys up to it if necessary, continuing past those that fail, and remembers their decisions.
+        """
         while key_index not in self._decisions and key_index >= self._current_key:
             if self._current_key in self._decisions:
                 self.layout.skip_key()
@@ -166,7 +169,10 @@ class FrontierSearch:
         return self._outside_decision.answer
 
     def _try_dfs_first(self, key: int, meter: Meter) -> bool:
-        """Return whether a short depth-first search or the rules decide the key. Rules win: they name a core."""
+        """Return whether a short depth-first search or the rules decide the key. Rules win: they name a core.
+
+        The decision is left in `_outside_decision`.
+        """
         events = len(self.columns.events)
         steps = min(HEAD_START_PER_EVENT * events, MAX_HEAD_START + SHORT * events)
         self._try_dfs(meter.at_most(2 * steps) // 2, meter)  # at most half of what is left
@@ -176,7 +182,10 @@ class FrontierSearch:
         return self._outside_decision is not None
 
     def _claim_dfs_steps(self) -> int:
-        """Return the steps that the depth-first search has earned since its last turn, or 0 if they are still few."""
+        """Return the steps that the depth-first search has earned since its last turn, or 0 if they are still few.
+
+        Steps that are returned count as used.
+        """
         steps = self.layout.scalars.steps
         earned = steps * COMPILED_DFS_STEPS if self._prefers_dfs else steps // STEPS_PER_DFS_STEP
         earned += self._cells // CELLS_PER_DFS_STEP + max(0, self._cells - MANY_CELLS) * DFS_STEPS_PER_CELL
@@ -186,7 +195,10 @@ class FrontierSearch:
         return dfs_steps
 
     def _try_dfs(self, dfs_steps: int, meter: Meter) -> bool:
-        """Continue the depth-first search for that many steps, and return whether it decided the history."""
+        """Continue the depth-first search for that many steps, and return whether it decided the history.
+
+        The search is created on first use, and dropped for good once it decides or gives up. Sets `_outside_decision`.
+        """
         if self._create_dfs is None or dfs_steps <= 0:
             return False
         if self._dfs is None:
@@ -204,7 +216,10 @@ class FrontierSearch:
         return decision is not None
 
     def _try_precheck(self, key: int, turn: int) -> bool:
-        """Return whether the precheck of this turn rejects the key. Each is run only once."""
+        """Return whether the precheck of this turn rejects the key, and set `_outside_decision`. Each runs only once.
+
+        RULES_TURN tries the model's rules, and any other turn the parts of the history.
+        """
         if (key, turn) in self._tried or self._precheck is None:
             return False
         self._tried.add((key, turn))
@@ -212,7 +227,10 @@ class FrontierSearch:
         return self._outside_decision is not None
 
     def _try_unsatisfiable(self) -> bool:
-        """Return whether a completed operation is illegal in every reachable state, which rejects the key."""
+        """Return whether a completed operation is illegal in every reachable state, which rejects the key.
+
+        If so, sets `_outside_decision`. Always false for string states.
+        """
         source = self.states_source
         if isinstance(source, StringStates):
             return False
@@ -238,7 +256,8 @@ class FrontierSearch:
     def _run_pass(self, meter: Meter, with_dfs: bool) -> tuple[int, bool]:
         """Run the current pass until it ends. Return its status, and whether any budget is left.
 
-        If `with_dfs`, the depth-first search takes steps in between, and may decide the key.
+        If `with_dfs`, the depth-first search takes steps in between, and may decide the key. So may the model's rules,
+        which are tried once a pass takes long. Either ends the pass and sets `_outside_decision`.
         """
         layout = self.layout
         meter.bytes += layout.bytes + layout.state_bytes

@@ -88,7 +88,7 @@ class DepthFirstSearch:
         return not self.gave_up
 
     def _compute_next_state(self, kind: int, before: int) -> int:
-        """Return the number of the state that the model's step leads to."""
+        """Return the number of the normalized state after the model's step, or ILLEGAL_STATE. Stores a new state."""
         state = self.model.step(self._states[before], self._kinds[kind])
         if self._normalize is not None and not isinstance(state, Illegal):
             state = self._normalize(state)

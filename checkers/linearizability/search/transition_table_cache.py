@@ -16,7 +16,10 @@ MAX_CACHED_SIZE = 20_000  # kinds plus states
 
 
 def get_state_table(history: History, model: Model, backend: Backend) -> StateTable:
-    """Return the state table for a search of this history, shared with other histories of the model if possible."""
+    """Return the state table for a search of this history, shared with other histories of the model if possible.
+
+    If the shared table has outgrown MAX_CACHED_SIZE, the whole cache is cleared first.
+    """
     if model.normalizer is not None or len(history.columns.kinds) > MAX_CACHED_SIZE:
         return StateTable(model, backend, history)
     initial = exact_key(model.initial)

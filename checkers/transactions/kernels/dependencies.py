@@ -138,7 +138,7 @@ def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
 
     Those writes include the reader's own appends, except the ones at the end of the list, which it may have buffered.
     If `dirty`, consecutive appends of a transaction are represented by the last, so that it does not matter if others
-    are missing.
+    are missing. Also sets `seen` to the number of moved writes, and marks their transactions as committed.
     """
     values, transaction, previous = table.values, table.transaction, versions.previous
     read_by, latest = [NONE] * len(transaction), [NONE] * len(transaction)
@@ -191,7 +191,11 @@ def find_foreign_end(table: Table, read: int) -> int:
 
 
 def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
-    """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it."""
+    """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it.
+
+    A read that is not a prefix is flagged, and its `seen` is cut to the common part. If `dirty`, a read may end with an
+    earlier append of the same transaction.
+    """
     values, first, seen, longest = table.values, table.first_value, versions.seen, versions.longest
     for step in interruptible(range(len(seen))):
         key, other = table.key[step], longest[table.key[step]]

@@ -54,7 +54,10 @@ def add_dependencies(graph: Graph, table: Table, dependencies: Dependencies, las
 
 
 def add_time_edges(graph: Graph, table: Table, committed: Integers, kind: int, edge: int) -> None:
-    """Order each return before all later calls (REALTIME), or before the later calls of the same process (PROCESS)."""
+    """Order each return before all later calls (REALTIME), or before the later calls of the same process (PROCESS).
+
+    Only committed transactions are ordered. The new edges are numbered from `edge`.
+    """
     width = graph.width
     next_barrier = [NONE] * (len(table.status) if kind == PROCESS else 1)
     for event in interruptible(table.events[::-1]):
@@ -162,7 +165,10 @@ def find_shortest_cycle(graph: Graph, component: Integers, node_on_cycle: int, b
 
 
 def find_two_cycles(graph: Graph, component: Integers, key: Integers, before: Integers, budget: int) -> list[int]:
-    """Return two edges, or NONE twice, for each kind of two-transaction cycle. Most well-known anomalies are such."""
+    """Return two edges, or NONE twice, for each kind of two-transaction cycle. Most well-known anomalies are such.
+
+    Kinds may be missed once `budget` edges have been followed.
+    """
     examples = [NONE] * (2 * TWO_CYCLE_KINDS)
     for node in interruptible(range(len(component))):
         incoming = graph.first_edge[node]

@@ -91,7 +91,7 @@ def run_steps(dfs: DfsArrays, seen: Integers, code: Integers, states: Integers, 
 
 
 def choose_operation(dfs: DfsArrays) -> int:
-    """Return the next operation to try, after backtracking as far as necessary; -1 if the search has ended."""
+    """Return the next operation to try, after backtracking as far as necessary; or set ENDED and return -1."""
     scalars = dfs.scalars
     while dfs.later[0]:
         depth = scalars[DEPTH]
@@ -119,7 +119,11 @@ def choose_operation(dfs: DfsArrays) -> int:
 
 
 def try_operation(dfs: DfsArrays, seen: Integers, operation: int, state: int) -> None:
-    """Linearize the operation, unless it is illegal or leads to a cached configuration."""
+    """Linearize the operation, unless it is illegal or leads to a cached configuration.
+
+    `state` is the state after it. For an update, the equivalent one that returns first is taken instead. A legal read
+    rules out all alternatives at this depth.
+    """
     if state == ILLEGAL_STATE:
         return
     depth, draft = dfs.scalars[DEPTH], seen[DRAFT]

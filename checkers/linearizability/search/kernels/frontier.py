@@ -141,7 +141,11 @@ def order_equivalent_operations(search: Search, slot: int) -> None:
 
 
 def process_return(search: Search, operation: int) -> int:
-    """Keep the configurations in which the returning operation is discharged or can be. Return the status."""
+    """Keep the configurations in which the returning operation is discharged or can be. Return the status.
+
+    A beam pass may stop expanding early, and tries indeterminate operations only if nothing else survives. After a
+    pause or a request, call it again to resume.
+    """
     scalars = search.scalars
     if scalars.returning == 0:
         begin_return(search, operation)
@@ -242,7 +246,11 @@ def is_first_equivalent(search: Search, row: int, slot: int) -> bool:
 
 
 def linearize_operation(search: Search, config: int, kind: int, slot: int) -> int:
-    """Add the configuration that follows the operation in `slot`, or in crash class `~slot`. Return the status."""
+    """Add the configuration that follows the operation in `slot`, or in crash class `~slot`. Return the status.
+
+    Nothing is added, and the status is still FINISHED, if the operation is illegal or the result is dominated or
+    useless. Otherwise the child also discharges the reads and overwrites that it can, and is enqueued.
+    """
     scalars = search.scalars
     scalars.steps += 1
     before = search.state[config]

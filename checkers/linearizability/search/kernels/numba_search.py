@@ -83,6 +83,7 @@ class FlatMemory(Memory):
 
     @staticmethod
     def is_ready() -> bool:
+        """Return whether the search is already compiled, in this process or in numba's cache on disk."""
         search: Any = KERNELS["search_flat"]
         return bool(search.signatures) or _is_cached_on_disk()
 
@@ -114,6 +115,7 @@ class FlatMemory(Memory):
         return status
 
     def _allocate(self, sizes: Sizes) -> None:
+        """Replace the flat array by a zeroed one of these sizes, keeping all scalars but `slots` and `capacity`."""
         old_scalars = self._flat[:SCALAR_COUNT]
         self._create_flat_array(sizes)
         self._flat[:SCALAR_COUNT] = old_scalars

@@ -30,7 +30,10 @@ FIRST_PASS_STEPS, FIRST_PASS_STRING_STEPS = 1, 4  # per event, for a pass withou
 def load_history(
     search: Search, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers
 ) -> None:
-    """Copy the flags and footprint of each kind, the kind and key of each operation, and the events into `search`."""
+    """Copy the flags and footprint of each kind, the kind and key of each operation, and the events into `search`.
+
+    Operations and events are regrouped by key.
+    """
     for number in range(len(flags)):
         search.flags[number], search.footprint[number], search.class_of_kind[number] = (
             flags[number],
@@ -75,7 +78,10 @@ def group_by_key(search: Search, kind: Integers, key: Integers, events: Integers
 
 
 def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None:
-    """Write the rank of each key by its number of operations. Ties are broken by the first call."""
+    """Write the rank of each key by its number of operations. Ties are broken by the first call.
+
+    `rank` and the scratch array `sizes` must be all zeros.
+    """
     for operation in range(len(key)):
         rank[key[operation]] += 1
     for number in range(keys):

@@ -42,7 +42,10 @@ def write_linearization(search: Search) -> None:
 
 
 def trace_back_survivor(search: Search) -> int:
-    """Store the configurations on the path to the first survivor in the worklist, and return their number."""
+    """Store the configurations on the path to the first survivor in the worklist, and return their number.
+
+    Also marks the completed operations on that path as `effective`.
+    """
     path_length = 0
     config = search.frontier[0]
     while search.parent[config] >= 0:
