@@ -44,7 +44,8 @@ def run_slowdown(process: Process, share: float) -> None:
 def hold_memory(megabytes: int, baseline_file: Path) -> None:
     """Allocate up to `megabytes` while the machine has spare memory, and touch it regularly to keep it resident.
 
-    Runs until SIGTERM. The resident memory before any allocation is written to `baseline_file`.
+    Runs until SIGTERM. The resident memory before any allocation is written to `baseline_file`. The process offers
+    itself to the OOM killer first.
     """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     # If memory runs out anyway, the OOM killer should choose this process rather than a database.

@@ -65,7 +65,7 @@ class Filters:
 
         `at_ns` is the Unix time at which to commit, so that several nodes can commit simultaneously. If it has passed,
         or is more than a second ahead because clocks differ, commit immediately. The `ipv6` rules are installed right
-        afterwards.
+        afterwards. Without them, the IPv6 chain is removed.
         """
         chain = self.chain(kind)
         self._install(_IPV4, chain, rules, at_ns)

@@ -21,6 +21,7 @@ class Probe:
     """
 
     def __init__(self, address: str, port: int) -> None:
+        """Bind the sockets. If the machine does not have `address`, bind to all of its addresses."""
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.setblocking(False)
         self.has_address = True
@@ -43,7 +44,7 @@ class Probe:
                     sender.sendto(token.encode(), (address, port))
 
     def senders(self, token: str) -> list[str]:
-        """Return the addresses from which the token has arrived so far."""
+        """Read all waiting probes, and return the addresses that sent this token. Old tokens are forgotten."""
         for receiver in filter(None, (self._socket, self._ipv6)):
             with suppress(BlockingIOError):
                 while True:

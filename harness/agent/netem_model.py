@@ -92,7 +92,7 @@ class Scheduler:
         return PacketSchedule((release_ns,) * (2 if duplicated < self._duplicate else 1), overtakes)
 
     def _serialise(self, now_ns: int, size: int) -> int | None:
-        """Return when the packet's last bit is sent, after all earlier packets; None if the backlog is too long."""
+        """Occupy the link, and return when the packet's last bit is sent; None if the backlog is too long."""
         begin_ns = max(now_ns, self._idle_from_ns)
         if begin_ns - now_ns > BACKLOG_MS * _NS_PER_MS:
             return None

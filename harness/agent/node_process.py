@@ -95,7 +95,10 @@ class NodeTree(NodeProcess):
         return super().tree() if supervisor is None else descendants(supervisor.pid)
 
     def start(self, command: Sequence[str], directory: Path, output: Path, variables: Mapping[str, str]) -> None:
-        """Start the command unless it is running. Leftovers of an earlier start are killed first. Raises OSError."""
+        """Start the command under a new supervisor, unless it is running.
+
+        Leftovers of an earlier start are killed first. Raises OSError.
+        """
         if self.state() is not None:
             return
         super().kill(_DEADLINE_S)
@@ -128,6 +131,10 @@ class NodeTree(NodeProcess):
         self._write_pid_file(reply["pid"])
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
+        """Return the recorded exits of the command, and of orphans in `listener_pids` that a signal killed.
+
+        A command that vanished with its supervisor, leaving no record, counts as killed by SIGKILL.
+        """
         # If the supervisor exited without recording the command's status, both were killed together. Check the
         # supervisor before reading its records, because it may write a record and exit between the two steps.
         last = _read_lines(self.pid_file)[-1:] if self.state() is None and self._supervisor.state() is None else []

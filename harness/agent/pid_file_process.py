@@ -68,7 +68,7 @@ class Process:
         self.adopt(child)
 
     def adopt(self, child: subprocess.Popen[bytes]) -> None:
-        """Track a child process that has just been started, and write its pid file."""
+        """Track a newly started child and write its pid file, after waiting briefly to reap the previous child."""
         if self._child is not None:  # it may still be exiting, and would stay a zombie
             with suppress(subprocess.TimeoutExpired):
                 self._child.wait(_REAP_TIMEOUT_S)

@@ -71,7 +71,7 @@ class Port:
         )
 
     def _is_reached_at(self, bound: IPv4Address | IPv6Address) -> bool:
-        """Return whether connections to our address reach a socket that is bound to this one."""
+        """Return whether connections to our address may reach a socket bound to `bound`; True if in doubt."""
         if self._address is None or bound.is_unspecified:
             return True
         if isinstance(bound, IPv6Address) and bound.ipv4_mapped is None:

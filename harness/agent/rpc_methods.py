@@ -61,6 +61,7 @@ class Agent:
     """The agent of one node. See `__main__.main` for its options."""
 
     def __init__(self, options: argparse.Namespace) -> None:
+        """Create the node's data directory and bind the probe sockets. No process is started."""
         directory: Path = options.directory
         self._directory = directory
         self._address: str = options.address
@@ -247,7 +248,10 @@ class Agent:
         (disk_space.fill if full else disk_space.free)(self._data_directory)
 
     def read(self, name: str, offset: int) -> dict[str, object]:
-        """Return a chunk of a file in the node's directory, in base64, and the offset of the next one, if any."""
+        """Return a chunk of a file in the node's directory, in base64, and the offset of the next one, if any.
+
+        The log is served from a snapshot, which is taken at offset 0.
+        """
         if name == _LOG_FILE and not (offset and self._log_snapshot):
             # read it whole, since it may be shortened between chunks
             self._log_snapshot = read_log(self._directory / name)

@@ -40,7 +40,7 @@ class SystemdService(NodeProcess):
             initial_state_file.write_text(f"{'start' if self.state() else 'stop'} {unit}\n", encoding="ascii")
 
     def state(self) -> ProcessState | None:
-        """Return the state of the main process. Systemd is queried only if the known process is gone."""
+        """Return the state of the main process. If the known one is gone, ask systemd and update the pid file."""
         if (state := super().state()) is not None:
             return state
         pid = int(self._read_property("MainPID") or 0)
@@ -86,6 +86,7 @@ class SystemdService(NodeProcess):
         return pid
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
+        """Return at most one exit: systemd remembers only that of the latest main process."""
         pid, code, status = (int(self._read_property(f"ExecMain{name}") or 0) for name in ("PID", "Code", "Status"))
         return [(pid, status if code == _CLD_EXITED else -status)] if code else []
 

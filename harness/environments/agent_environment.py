@@ -264,6 +264,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- network
 
     async def cut(self, grudge: Grudge) -> None:
+        """Drop packets from every address of the grudge's sources. The addresses are queried again first."""
         self._grudge = grudge
         if grudge:
             await self._refresh_addresses()
@@ -324,12 +325,14 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- clocks and disks
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
+        """Write the setting to the node's clock file, or to libfaketime's, which supports only an offset."""
         if self._uses_faketime:
             await self._write_node_file(node, FAKETIME_FILE, clock_option.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
+        """Write the setting to the node's disk file. With a dedicated disk, `full` really fills that disk instead."""
         if self._disk_megabytes is not None:
             await self._call_agent(node, "fill", full=setting.full)
             setting = replace(setting, full=False)
@@ -358,6 +361,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return NodeObservation(reply.pid, reply.paused, reply.caught, reply.probes, measured, self.member(node)[0])
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
+        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
         self._followed_kinds = followed = sorted(kinds)
 
         async def follow_trace(node: Node) -> None:
@@ -372,6 +376,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             self.spawn(follow_trace(node))
 
     async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
+        """Send probes, and return the pairs for which one arrives within `_PROBE_TIMEOUT_S`."""
         expected, token = frozenset(pairs), secrets.token_hex(8)
         targets: dict[Node, list[tuple[str, int]]] = {}
         for source, destination in sorted(expected):

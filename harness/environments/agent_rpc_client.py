@@ -66,7 +66,8 @@ class AgentLink:
     async def call(self, verb: str, arguments: dict[str, object], deadline_s: float = _DEADLINE_S) -> object:
         """Return the agent's reply. Raises `EnvironmentFailure` on an error reply, a timeout or an unreachable agent.
 
-        A request whose reply was lost with the channel is retried, which is safe because every verb is idempotent.
+        A request whose reply was lost with the channel is retried, which is safe because every verb is idempotent. A
+        timeout closes the channel. Once the retries are exhausted, calls fail immediately for `_COOLDOWN_S`.
         """
         began_s = time.monotonic()
         if began_s < self._cooldown_until_s:

@@ -60,7 +60,11 @@ class AsyncioRuntime(Runtime):
                 runner.close()
 
     async def _supervise(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run `main` and return its result. A signal, or an unhandled exception in a task, cancels it."""
+        """Run `main` and return its result. A signal, or an unhandled exception in a task, cancels it.
+
+        After a cancellation, raise the task's exception or KeyboardInterrupt; `Interrupted` if the teardown outlasts
+        the grace period after a second Ctrl-C. The remaining tasks are cancelled once `main` has ended.
+        """
         loop = asyncio.get_running_loop()
         self._is_stopping = self._closed = False
         self._main = task = loop.create_task(main())

@@ -61,6 +61,7 @@ class LocalEnvironment(AgentEnvironment):
         return unshare.why_unavailable()
 
     async def setup(self) -> None:
+        """See `Machines.setup`. Raises `UsageError` outside the private namespace, or if the program is missing."""
         if not unshare.is_inside():
             raise UsageError("the local environment only works in its own namespace: start it with unshare.reexecute")
         await self.reclaim_unrecorded(self.say)
@@ -169,6 +170,7 @@ class PipeChannel:
     """The stdin and stdout of an agent that is a child of this process; see `agent_rpc_client.Channel`."""
 
     def __init__(self, command: list[str], log: Path) -> None:
+        """Start the agent with `command`, appending its stderr to `log`."""
         with log.open("ab") as errors:
             # In its own session, because Ctrl-C in a terminal is for the harness, which needs the agent to clean up.
             self._process = subprocess.Popen(

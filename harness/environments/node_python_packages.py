@@ -37,7 +37,10 @@ def msgspec_requirement() -> str:
 
 
 async def fetch_msgspec(abi: str) -> Mapping[str, bytes]:
-    """Return the files of msgspec for a Python with that ABI, such as cpython-311-x86_64-linux-gnu: path -> content."""
+    """Return the files of msgspec for a Python with that ABI, such as cpython-311-x86_64-linux-gnu: path -> content.
+
+    They are copied from this Python if it has that ABI, and otherwise downloaded with pip or uv.
+    """
     if abi == sysconfig.get_config_var("SOABI"):
         installed = [path for path in files(_LIBRARY) or [] if ".." not in path.parts and path.suffix != ".pyc"]
         return {str(path): Path(str(path.locate())).read_bytes() for path in installed}

@@ -124,7 +124,10 @@ def _network_namespace() -> str:
 
 
 def _supervise(signal_pipe: int, argv: Sequence[str]) -> int:
-    """Run `argv` and return its exit code. Process 1 also reaps every process that lost its parent."""
+    """Bring up `lo`, run `argv` with the signals from the pipe relayed to it, and return its exit code.
+
+    Process 1 also reaps every process that lost its parent.
+    """
     _bring_up_loopback()
     with subprocess.Popen(argv, env={**os.environ, _NAMESPACE_VARIABLE: _network_namespace()}) as command:
         threading.Thread(target=_relay_signals, args=(signal_pipe, command.pid), daemon=True).start()

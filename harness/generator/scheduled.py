@@ -44,6 +44,7 @@ class _Scheduled(Struct, frozen=True):
     waiting: Operations = ()
 
     def next(self, context: Context) -> Step | None:
+        """Invoke the earliest due operation whose client is free. Those of busy clients wait, and may be overtaken."""
         operations, position = self.operations, self.position
         while position < len(operations) and self.origin_ns + operations[position].time_ns <= context.time_ns:
             position += 1

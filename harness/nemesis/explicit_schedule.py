@@ -62,7 +62,8 @@ def schedule_from_history(
     """Return the faults in a history ordered by start time, including failed attempts that may have had an effect.
 
     A window begins when the fault was applied. This may be long after its operation began, because a fault may wait for
-    a leader. `lasting` names the persistent faults. Times are relative to `origin_ns`, or to the first event.
+    a leader. `lasting` names the persistent faults. Times are relative to `origin_ns`, or to the first event. The first
+    window carries the run's overtime.
     """
     if origin_ns is None:
         origin_ns = events[0].time if events else 0
@@ -144,7 +145,10 @@ class Script(Struct, frozen=True):
 
 
 def main_phase_generator(operations: Generator, schedule: Sequence[FaultWindow], limit_s: float) -> Generator:
-    """Return the generator of a run's main phase: the client operations, concurrently with the scheduled faults."""
+    """Return the generator of a run's main phase: the client operations, concurrently with the scheduled faults.
+
+    It ends after `limit_s` plus the schedule's overtime, which it records; without any, see `main_phase_seconds`.
+    """
     combined = AnyOf((operations, nemesis(fault_generator(schedule))))
     if overtime_ns := max((window.overtime_ns for window in schedule), default=0):
         total_s = (int(limit_s * 1e9) + overtime_ns + 0.5) / 1e9  # the 0.5 ns offsets truncation in `TimeLimit`

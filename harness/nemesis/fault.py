@@ -105,7 +105,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
 
     @classmethod
     def find_conflict(cls, request: Mapping[str, object]) -> str | None:
-        """Return an error message if the options of a request contradict each other, else None."""
+        """Return an error message if the request has a parameter of another kind than its own, else None."""
         kind = request.get("kind")
         other = next((name for name in request if cls.kind_by_parameter.get(name, kind) != kind), None)
         return (

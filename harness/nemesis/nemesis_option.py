@@ -96,7 +96,10 @@ def _parse_all(words: Sequence[str], interval_s: float) -> list[NemesisSpec]:
 
 
 def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | float]:
-    """Parse the options of one list item. A parameter of one kind selects that kind, unless a kind is specified."""
+    """Parse the options of one list item. A parameter of one kind selects that kind, unless a kind is specified.
+
+    Raises ValueError for an invalid, duplicate or conflicting option.
+    """
     options: dict[str, str | float] = {}
     for word in words:
         key, value = _parse_option(fault, word)

@@ -135,7 +135,11 @@ class Cycle(Struct, frozen=True):
         return context.invocation(NEMESIS, *self._next_template(context)), replace(self, next_ns=None)
 
     def _next_template(self, context: Context) -> Template:
-        """Return the next operation: a start with a random request if the fault is off, else a stop."""
+        """Return the next operation: a start with a random request if the fault is off, else a stop.
+
+        If the fault `alternates`, every other start uses its follower choices. An unproved fault gets a stop with
+        `ONLY_IF_PROVED` until its extension is over.
+        """
         name = self.fault.fault.name
         if not self.is_on:
             follower_options = (
@@ -149,6 +153,10 @@ class Cycle(Struct, frozen=True):
         return Template(stop_operation(name), value=ONLY_IF_PROVED if can_extend else None)
 
     def update(self, context: Context, event: Event) -> Cycle:
+        """When this cycle's operation completes, switch between on and off, and draw the time of the next one.
+
+        A skipped start or a `Continued` stop is retried instead. An unproved start sets `unproved_until_ns`.
+        """
         # The nemesis is one thread: when it is free again, the operation that this cycle began is complete.
         if self.next_ns is not None or NEMESIS not in context.free:
             return self
@@ -258,6 +266,7 @@ class UntilProved(Struct, frozen=True):
     """The latest time at which clients were needed to prove a fault."""
 
     def next(self, context: Context) -> Step | None:
+        """Return the generator's answer until the extended time is up, and then record the overtime."""
         deadlines = Deadlines.for_run(context.time_ns, self.seconds) if self.deadlines is None else self.deadlines
         planned_ns = deadlines.overtime_end_ns if self.missing else deadlines.end_ns
         end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, planned_ns)
@@ -281,7 +290,10 @@ class UntilProved(Struct, frozen=True):
         )
 
     def _update_for_nemesis(self, event: Event, is_complete: bool) -> UntilProved:
-        """Return the generator after an operation of the nemesis. Until it completes, the fault counts as unproved."""
+        """Return the generator after an operation of the nemesis. Until it completes, the fault counts as unproved.
+
+        A start that was not skipped removes the fault from `missing`.
+        """
         name = event.f.partition("-")[2]
         outcome = parse_outcome(event) if is_complete else None
         if event.f == start_operation(name):

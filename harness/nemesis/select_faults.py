@@ -55,7 +55,9 @@ def select_possible_faults(
     """Return the faults that an environment supports, and the reason for each skipped fault or kind.
 
     Each fault is restricted to its supported kinds. `obstacles` gives the reason why a capability cannot be used.
-    Raises `UsageError` if the user named a fault that is not possible.
+    Raises `UsageError` if the user named a fault that is not possible. Faults selected by `all` get a higher `rarity`.
+    Without `has_trace`, triggered faults are not possible; without `has_leader`, neither are options that refer to a
+    leader.
     """
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}

@@ -37,7 +37,7 @@ class TraceWatcher:
         """Wait for a fresh trace event that matches the filter, a kind of event or `ANY`. Return None at the deadline.
 
         With `ANY`, matching events are sampled at random. An event that a follow-up fault is waiting for is always
-        taken.
+        taken. The call replaces the subscription, and sleeps for a short random time after the event.
         """
         environment, probabilities = self._environment, _trigger_probabilities(event_filter)
         self.follow(event_filter)

@@ -65,6 +65,8 @@ class TriggerScheduler:
         """Inject the fault after randomly sampled trace events.
 
         If it is the only fault (`is_alone`) and no rare event occurs, trigger on a common event to disturb the cluster.
+        Repeats until shortly before the time limit. The event's policy, or an armed follow-up, shapes the fault's kind,
+        its duration and the cooldown after it.
         """
         random, last_ns, name = self._random, self._deadlines.last_begin_ns, fault.fault.name
         event_filter, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)

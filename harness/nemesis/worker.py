@@ -47,7 +47,7 @@ class Nemesis:
         """Faults that were lifted, but whose effect remains until the cluster completes the undo."""
 
     async def handle(self, planned: Event) -> Completion:
-        """Carry out an operation of a generator."""
+        """Carry out a generator's operation: start or stop a fault, or just record the overtime."""
         if planned.f == OVERTIME:
             for _ in ("invocation", "completion"):
                 self._record(planned)
@@ -64,7 +64,10 @@ class Nemesis:
         resolved: Mapping[str, object] | None = None,
         trigger: Trigger | None = None,
     ) -> Completion:
-        """Start a fault. Repeat the injection `resolved` if there is one; otherwise resolve the request `asked`."""
+        """Start a fault. Repeat the injection `resolved` if there is one; otherwise resolve the request `asked`.
+
+        If an earlier fault of this type is only lifted, wait for all pending undos, and skip this one on a timeout.
+        """
         if name in self._pending_undos and (remains := await self.settle(_PENDING_UNDO_TIMEOUT_S)):
             return Completion("info", value=Skipped(asked, remains))
         fault, recorded = (
@@ -120,7 +123,11 @@ class Nemesis:
     async def _run_operation(
         self, f: str, value: object, action: Callable[[Announce], Awaitable[FaultOutcome]]
     ) -> Completion:
-        """Run `action`, and record an invocation and a completion if it announces itself or fails."""
+        """Run `action`, and record an invocation and a completion if it announces itself or fails.
+
+        An `EnvironmentFailure` becomes the completion's error. After `close`, nothing runs and the outcome is
+        `Skipped`.
+        """
         if self._is_closed:
             return Completion("info", value=Skipped(reason="the run is over"))
         event, is_invoked = Event(type="info", process=NEMESIS, f=f, value=value), False

@@ -47,7 +47,10 @@ async def check_read(fixture: Fixture) -> str:
 
 
 async def check_write(fixture: Fixture) -> str:
-    """Check that a write succeeds within the operation timeout. Return a message with its duration."""
+    """Check that a write succeeds within the operation timeout. Return a message with its duration.
+
+    A result of False fails the step, since a run would count it as a success.
+    """
     key, began_ns = fixture.new_key(), fixture.environment.now_ns()
     answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
     took_s, limit_s = (fixture.environment.now_ns() - began_ns) / 1e9, fixture.test.operation_timeout_s
@@ -112,7 +115,10 @@ async def check_cas(fixture: Fixture) -> str:
 
 
 async def check_versions(fixture: Fixture) -> str:
-    """Check that the versions seen by the `read back` step are increasing integers."""
+    """Check that the versions seen by the `read back` step are increasing integers.
+
+    Raises `NotApplicable` if clients return no versions.
+    """
     versions = fixture.versions
     if not versions or set(versions) == {None}:
         raise NotApplicable("clients return no versions; returning `Versioned(value, version)` finds more violations")
@@ -127,7 +133,7 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     """Run several clients on the same keys concurrently, and check their history as a run would.
 
     Also fails if a coroutine blocks its event loop or too many calls fail. Stores `fixture.examples` for the `errors`
-    step.
+    step. Raises `StepSkipped` if the verdict is unknown or no two updates overlapped.
     """
     events = await fixture.run_concurrent_clients()
     fixture.examples = {event.f: event for event in events if event.type == "invoke"}
@@ -156,7 +162,10 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
 
 
 async def check_close(fixture: Fixture) -> str:
-    """Use a client, close it, and check that `close` returns in time without an error."""
+    """Use a client, close it, and check that `close` returns in time without an error.
+
+    Raises `NotApplicable` for a built-in client, or one without `close`.
+    """
     system, environment, node = fixture.system, fixture.environment, fixture.test.nodes[0]
     if type(system).open_client is not System.open_client:
         raise NotApplicable("the system uses a built-in client")
@@ -204,7 +213,10 @@ class _CloseObserver:
         return getattr(self._client, name)
 
     def close(self) -> Awaitable[None] | None:
-        """Close the wrapped client, and pass the resulting exception, or None, to the `end` callback."""
+        """Close the wrapped client, and pass the resulting exception, or None, to the `end` callback.
+
+        A missing `close` is reported as `NotApplicable`. The result, unless None, must be awaited for the report.
+        """
         try:
             if not hasattr(self._client, "close"):
                 raise NotApplicable("clients have no `close`, so connections stay open until garbage collection")
@@ -232,7 +244,8 @@ async def _observe_close(client: object, end: Callable[[BaseException | None], N
 async def check_errors(fixture: Fixture) -> str:
     """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too.
 
-    The nodes are not restarted, so this must be the last step.
+    The nodes are not restarted, so this must be the last step. It is not applicable to an existing cluster. Workloads
+    without `read` and `write` use `_check_workload_errors`.
     """
     environment = fixture.environment
     if environment.is_formed:

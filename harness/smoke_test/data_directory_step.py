@@ -24,7 +24,10 @@ _MAX_FILES_PER_PATH = 1000
 
 
 async def check_data_directory(fixture: Fixture) -> str:
-    """Look for files that nodes have written outside of their directories."""
+    """Fail if a node writes outside its directory, going by its open files and the paths in its configuration.
+
+    Applies only to the `local` environment.
+    """
     environment = fixture.environment
     if environment.name != LocalEnvironment.name:
         raise NotApplicable("each node has its own disk")

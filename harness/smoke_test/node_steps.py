@@ -34,7 +34,10 @@ PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyErro
 
 
 async def check_start(fixture: Fixture) -> str:
-    """Wait until the cluster is healthy, or until it is clear why it will not be."""
+    """Wait until the cluster is healthy, or until it is clear why it will not be.
+
+    Joins the nodes into a cluster first, and stores `fixture.ready_ns`.
+    """
     began_ns = fixture.environment.now_ns()
     if problem := await fixture.cluster.form(_START_TIMEOUT_S, _StartupWatcher(fixture).should_give_up):
         raise StepFailed(problem)
@@ -149,7 +152,10 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 async def check_kill(fixture: Fixture) -> str:
-    """Kill the last node, check that its port closes, restart it, and check that it still has its data."""
+    """Kill the last node, check that its port closes, restart it, and check that it still has its data.
+
+    The data is checked only if `read back` has passed. The fixture's clients are closed.
+    """
     environment, node = fixture.environment, fixture.test.nodes[-1]
     _require_capability(fixture, Capability.KILL)
     if not await _find_listeners(fixture, node):

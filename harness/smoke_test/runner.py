@@ -101,6 +101,7 @@ class SmokeTest(Session):
         self._on_result = on_result
 
     async def _run_phases(self) -> None:
+        """Run and record each step whose `calls` the workload makes, then close the clients."""
         fixture = Fixture(self.test, self.environment, self.system, self._compete)
         called = {*WORKLOADS.find(self.test.workload).calls}
         try:
@@ -118,7 +119,10 @@ class SmokeTest(Session):
         self._on_result(finding)
 
     async def _run_step(self, step: Step, fixture: Fixture) -> Finding:
-        """Run the step and return its outcome as a finding. Skips the step if one of its prerequisites did not pass."""
+        """Run the step and return its outcome as a finding. Skips the step if one of its prerequisites did not pass.
+
+        If the step fails and a node has exited, the finding describes that exit instead.
+        """
         failed_needs = [
             need for need in step.needs if need in self.results and self.results[need].outcome is not Outcome.RIGHT
         ]
@@ -134,7 +138,10 @@ class SmokeTest(Session):
             return Finding(step.name, Outcome.ABSENT, str(reason))
 
     async def _describe_node_exit(self, step: Step, fixture: Fixture) -> str | None:
-        """If a node has exited, describe that, since it is the likely cause of the step's failure."""
+        """If a node has exited, describe that, since it is the likely cause of the step's failure.
+
+        Returns None for the first and the last step. May wait until the nodes have been up for a few seconds.
+        """
         if step not in (STEPS[0], STEPS[-1]):  # the last step kills the nodes itself
             try:
                 await node_steps.check_command(fixture)
@@ -143,7 +150,7 @@ class SmokeTest(Session):
         return None
 
     async def _compete(self) -> Sequence[Event]:
-        """Run the workload briefly with concurrent clients, and return the history."""
+        """Run the workload briefly with concurrent clients, then its final operations, and return the history."""
         workers = [self._create_worker(thread) for thread in range(self.test.concurrency)]
         driver = self._create_driver(workers)
         pace = replace(self._pace, nodes=max(_MIN_NODES_FOR_PACE, len(self.test.nodes)))
@@ -159,7 +166,8 @@ def run_smoke_test(
 ) -> Sequence[Finding]:
     """Run the smoke test and return the result of each step. `on_result` is called with each as it completes.
 
-    Raises `EnvironmentFailure` if a machine fails.
+    Raises `EnvironmentFailure` if a machine fails. A `UsageError` or `BrokenClients` ends the test as a failure of the
+    current step.
     """
     smoke_test = SmokeTest(test, environment, system, directory, on_result)
     try:

@@ -156,7 +156,7 @@ class TimedCoroutine:
                 value, resume = error, coroutine.throw
 
     def blocked_s(self) -> float:
-        """Return for how long the call blocked its loop, up to now; 0 if it did not."""
+        """Return the call's longest step so far, even one in progress; 0 if it is too short to count as blocking."""
         longest_s, took_s = self._longest_s, self._took_s
         if (step_s := self._step_began_s) is not None and self._began_s is not None:
             now_s = time.monotonic()
@@ -237,7 +237,7 @@ class ClientLoops:
             loop.end()
 
     async def finish(self, limit_s: float) -> None:
-        """Wait up to `limit_s` for all clients to close, then stop the shared loop."""
+        """Wait up to `limit_s` for all clients to close, then stop the shared loop and restore the GC threshold."""
         waiting = ClientThread()
         closing = list(self._closing)
         await asyncio.wrap_future(waiting.submit(lambda: wait(closing, limit_s)))

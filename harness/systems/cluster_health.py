@@ -106,7 +106,10 @@ class Cluster(msgspec.Struct, frozen=True):
         return None
 
     async def _join(self) -> str | None:
-        """Make one attempt to form the cluster. Return the error, or None on success."""
+        """Make one attempt to form the cluster. Return the error, or None on success.
+
+        `UsageError` and `EnvironmentFailure` propagate.
+        """
         try:
             await self.system.join(self.environment)
         except (UsageError, EnvironmentFailure):

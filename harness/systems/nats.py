@@ -57,6 +57,7 @@ class Nats(System):
     election = b"JetStream cluster new stream leader for"
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        """Return `nats.conf`. Raises `UsageError` if there are more nodes than a bucket can have replicas."""
         if len(nodes) > _MAX_REPLICAS:
             raise UsageError(f"--system nats: a bucket has at most {_MAX_REPLICAS} copies: --nodes {_MAX_REPLICAS}")
         text = _CONFIGURATION.format(node=node, monitor=_monitoring_port(node))
@@ -153,6 +154,7 @@ class NatsClient:
         """Return the encoded value of a key and the bucket revision that wrote it; null and 0 if it was never written.
 
         This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
+        Raises `Definite` on a timeout, another "not found" error, or a reply for another key.
         """
         from nats.js.errors import NotFoundError
 
@@ -181,7 +183,7 @@ class NatsClient:
         return KeyValue(_BUCKET, _STREAM, _SUBJECT_PREFIX, await self._open(), self._direct)
 
     async def _open(self) -> JetStreamContext:
-        """Connect on first use. Without a connection, no operation can have begun."""
+        """Connect on first use. A failure raises `Definite`: without a connection, no operation can have begun."""
         if self._jetstream is None:
             try:
                 self._connection = await _connect(self._node)

@@ -93,6 +93,7 @@ class PostgreSQL(System):
         session.close()
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
+        """Return the node's role, with the first node as leader; None for a standby that has no WAL receiver."""
         session = Session(node)
         roles = session.query(_ROLE_QUERY)
         session.close()
@@ -107,6 +108,7 @@ class PostgresClient:
     """A client that writes to one node and reads from another."""
 
     def __init__(self, writes_to: NodeLocation, reads_from: NodeLocation, isolation: str = "serializable") -> None:
+        """Connect to both nodes. A standby refuses `serializable`, so it gets `repeatable read` instead."""
         self._writes = Session(writes_to)
         self._reads = Session(reads_from)
         self._level = isolation.replace("-", " ")
@@ -134,7 +136,10 @@ class PostgresClient:
         return Versioned(new, int(rows[0][0])) if rows else False
 
     def transact(self, steps: transaction_helpers.Steps) -> transaction_helpers.Steps | bool:
-        """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it."""
+        """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it.
+
+        A transaction that only reads goes to the node for reads.
+        """
         only_reads = all(action == "r" for action, _, _ in steps)
         session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
         try:
@@ -178,7 +183,10 @@ class Session:
         return self._exchange(b"Q", statement.encode() + b"\0")
 
     def _exchange(self, kind: bytes, body: bytes) -> list[list[bytes]]:
-        """Send a message, and read replies until the node is ready for the next one."""
+        """Send a message, and read replies until the node is ready for the next one.
+
+        Return the rows among them. Raises `PostgresError` for an error reply, or `ConnectionResetError`.
+        """
         self._socket.sendall(kind + struct.pack(">I", len(body) + 4) + body)
         rows, error = [], None
         while True:

@@ -38,7 +38,9 @@ def decode_value(text: bytes | None) -> object:
 async def transact_with_cas(transaction: Callable[[Steps], Awaitable[list[Any] | None]], steps: Steps) -> Steps | bool:
     """Execute the steps with a `transaction` of reads, writes and cas.
 
-    Return the steps with their read results, or False if a list changed concurrently.
+    Return the steps with their read results, or False if a list changed concurrently. With appends, a first transaction
+    reads the lists. Appending to a value that is not a list raises `Definite`, or `Indefinite` if that shows only after
+    the commit.
     """
     keys = list(dict.fromkeys(key for _, key, _ in steps))
     reads = [("read", str(key)) for key in keys]

@@ -77,7 +77,10 @@ class UserClient:
         self._client = client
 
     async def call(self, operation: str, *arguments: object) -> object:
-        """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`."""
+        """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`.
+
+        Raises `UnrecordableResult` for a result that is not JSON, and `BrokenClients` as `open` does.
+        """
         if not self.is_open:
             self.close()
             await self.open()
@@ -93,7 +96,10 @@ class UserClient:
         return result
 
     async def _call(self, operation: str, *arguments: object) -> object:
-        """Call the user's method with a timeout, or emulate a missing method with `read` and `cas`."""
+        """Call the user's method with a timeout, or emulate a missing method with `read` and `cas`.
+
+        Its exceptions become `Definite` or `Indefinite`. A method that cannot be emulated raises `UsageError`.
+        """
         method = getattr(self._client, operation, None)
         if method is None and operation in cas_objects.TRANSITIONS and hasattr(self._client, "cas"):
             return await cas_objects.execute_with_cas(self._call, operation, *arguments)
@@ -118,7 +124,7 @@ class UserClient:
             raise Indefinite(_describe_error(error)) from error
 
     async def _await(self, operation: str, call: Callable[[], Awaitable[object]]) -> object:
-        """Return the result of a coroutine, which runs on the client's loop."""
+        """Return the result of a coroutine, which runs on the client's loop, and record whether it blocked the loop."""
         steps, timed_out = TimedCoroutine(call), False
         try:
             return await asyncio.wrap_future(self._loop.submit(lambda: steps))

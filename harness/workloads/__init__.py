@@ -31,7 +31,10 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
 
 
 def is_served(workload: type[Workload], served: Collection[str]) -> bool:
-    """Return whether a client that supports the `served` workloads has every method that `workload` calls."""
+    """Return whether a client that supports the `served` workloads has every method that `workload` calls.
+
+    A workload with transactions must itself be in `served`.
+    """
     if workload.name in served:
         return True
     if workload.has_transactions:  # they call one method with different steps

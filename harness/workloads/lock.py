@@ -60,6 +60,10 @@ class Lock(ObjectWorkload):
         return [key for key in self.unserved(keys, final) if refusals[key] == 0 or refusals[key] >= MIN_REFUSALS]
 
     async def call(self, client: Client, operation: Event) -> Completion:
+        """Acquire or release. False fails as "refused", and an integer is recorded as the fencing token.
+
+        Raises `Indefinite` if `acquire` returns neither a bool nor an integer.
+        """
         result = await client.call(operation.f, operation.key, operation.value)
         if result is False:
             return Completion("fail", error="refused")

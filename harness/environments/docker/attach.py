@@ -56,6 +56,10 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     # -- setup and teardown
 
     async def setup(self) -> None:
+        """Find where each running container is reached, and start a sidecar with an agent. No node is started.
+
+        Raises `UsageError` if a container is unreachable or in use by another run.
+        """
         if (reason := await asyncio.to_thread(self.why_unavailable)) is not None:
             raise UsageError(reason)
         await gather_all(map(self._require_unused, self.nodes))
@@ -118,6 +122,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await self._engine.call(f"create the agent of {node}", create, _DEADLINE_S, creates=True)
 
     async def teardown(self) -> bool:
+        """Undo the faults and remove the sidecars. Return False if that fails, or a creation is still unconfirmed."""
         if not self._has_agents:  # this run has not paused or killed any container
             return True
         await self._begin_teardown()

@@ -90,7 +90,7 @@ async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> 
 
 
 async def _bootstrap(engine: DockerEngine, say: Callable[[str], None], pull_error: str) -> None:
-    """Make the base image from Debian packages."""
+    """Build the base image with debootstrap. If that is unavailable, raise `UsageError`, quoting `pull_error`."""
     if obstacle := _why_cannot_bootstrap():
         raise UsageError(
             f"no base image: {PYTHON_IMAGE} cannot be pulled ({pull_error}), and making one {obstacle}; "

@@ -27,6 +27,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         return f"{self._agent_container(node)}-program"
 
     async def _create_resources(self, image: str, published_on: str | None) -> None:
+        """Pull the system's image if necessary, then create the network and the agents' containers."""
         assert self._system.image is not None
         await require_image(self._engine, self.say, self._system.image)
         await super()._create_resources(image, published_on)
@@ -50,6 +51,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self.start(node)
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
+        """Set the quota of the node's own container, and make `observe` measure it."""
         limit = partial(run_resources.limit_cpu, quota_us=int(quota_ms * 1000) or -1)
         try:
             await self._call_engine("limit the CPU time of", node, limit)
@@ -57,6 +59,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             self._throttled |= {node}
 
     async def observe(self, node: Node) -> NodeObservation:
+        """Add the CPU quota to the observation of a throttled node, and stop measuring it once it is lifted."""
         observation = await super().observe(node)
         if node not in self._throttled:
             return observation

@@ -97,7 +97,11 @@ def rejoin_network(client: DockerClient, name: str) -> None:
 
 
 def restore(client: DockerClient, agent: str, prefix: str, name: str) -> list[str]:
-    """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change."""
+    """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change.
+
+    A paused container is resumed, and one that SIGKILL ended is started unless it ran out of memory. Neither happens
+    while another run's agent is beside it. Raises OSError if the chains with `prefix` cannot be removed.
+    """
     from docker.errors import NotFound
 
     changes = []

@@ -78,6 +78,10 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         await self._call_engine("resume", node, container_control.resume)
 
     async def observe(self, node: Node) -> NodeObservation:
+        """Return the agent's observation, with the container's pid and pause state, and without a CPU quota.
+
+        The container itself stands for whatever listens on the node's port.
+        """
         observation, state = (
             await super().observe(node),
             await self._call_engine("look at", node, container_control.inspect_state),
@@ -96,6 +100,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return ()  # all processes of a container exit with its main process
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        """Record the container's exit if it is new and the harness did not cause it. Return all such exits so far."""
         state = await self._call_engine("look at", node, container_control.inspect_state)
         if state.exit_code is not None and node not in self._known_stopped:
             self._known_stopped.add(node)
@@ -111,6 +116,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         )
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
+        """Copy the file through the agent, except for `node.log`, which is the engine's log of the container."""
         if name == _LOG_FILE:
             await self._call_engine("read the log of", node, partial(container_control.save_log, target=target))
         else:

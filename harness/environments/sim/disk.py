@@ -96,6 +96,7 @@ class SimDisk:
             action(argument)
 
     def _draw_sync_duration_ns(self) -> int:
+        """Return a random duration without faults: under a millisecond, but rarely up to `_SLOW_SYNC_NS`."""
         uniform = self._random.random
         if uniform() < _SLOW_SYNC_PROBABILITY:
             return int(uniform() * _SLOW_SYNC_NS)

@@ -83,6 +83,7 @@ class SimEnvironment(SimRuntime, Environment):
     # -- machines and faults
 
     async def setup(self) -> None:
+        """Create, connect and start the servers. Raises `UsageError` for an unknown mutant."""
         if self._system.mutant is not None:
             try:
                 find(self._system.mutant)
@@ -96,6 +97,7 @@ class SimEnvironment(SimRuntime, Environment):
             server.start()
 
     def _create_server(self, node: Node) -> SimServer:
+        """Return an unstarted server whose trace events go to a new trace file and to the subscriber of `follow`."""
         trace = SimTraceFile(self._directory / node / "trace.jsonl", self._digest.add)
         self._traces.append(trace)
 
@@ -167,6 +169,7 @@ class SimEnvironment(SimRuntime, Environment):
         self.network.cut_clients(nodes)
 
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
+        """See `FaultActions.shape`. While any node is shaped, some packets of all clients also arrive late."""
         for node in self.nodes:
             peers = [peer for peer in self.nodes if peer != node]
             self.network.shape(node, peers, traffic.get(node, Traffic()))
@@ -222,6 +225,7 @@ class SimEnvironment(SimRuntime, Environment):
         return frozenset(pair for pair in sorted(pairs) if self.network.probe(*pair))
 
     async def fetch(self, directory: Path) -> None:
+        """Flush the traces, and copy them to `directory` unless they are there already. There are no logs."""
         for trace in self._traces:
             with suppress(EnvironmentFailure):
                 trace.flush()

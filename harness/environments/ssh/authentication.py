@@ -114,7 +114,10 @@ def resolve_node_address(host: SshHost, endpoint: Endpoint) -> str:
 
 
 def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> SSHClient:
-    """Return a client that checks host keys. It may connect repeatedly; a key once accepted must stay the same."""
+    """Return a client that checks host keys. It may connect repeatedly; a key once accepted must stay the same.
+
+    An unknown key raises `UsageError` on connecting or, with `accept_unknown_hosts`, is reported through `say`.
+    """
     from paramiko import MissingHostKeyPolicy, PKey, SSHClient
 
     # Every failure raises an exception, which is reported once; paramiko would also print its traceback.

@@ -152,7 +152,10 @@ class SshConnection:
                 await self._connect_with_retries(() if self._is_unreachable else RETRY_DELAYS_S)
 
     async def _connect_with_retries(self, delays_s: Sequence[float]) -> None:
-        """Connect, retrying once after each of the delays."""
+        """Connect, retrying once after each of the delays.
+
+        Gives up early after `_RETRY_PERIOD_S`. On giving up, sets `_is_unreachable` and raises `EnvironmentFailure`.
+        """
         end_s = time.monotonic() + _RETRY_PERIOD_S
         attempts = 0
         for delay_s in (*delays_s, None):

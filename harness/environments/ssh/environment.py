@@ -68,6 +68,7 @@ class SshEnvironment(AgentEnvironment):
     # -- setup and teardown
 
     async def setup(self) -> None:
+        """Prepare the machines and start every node. Raises `UsageError` if two hosts are the same machine."""
         await self._require_distinct_machines()
         await gather_all(self._prepare_machine(node) for node in self.nodes)
         await self._connect_agents()
@@ -182,6 +183,7 @@ class SshEnvironment(AgentEnvironment):
             await self._call_agent(node, "start", command=[], variables={})
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        """Reconnect if necessary, and start the agent as root, marked so that cleanup finds it."""
         connection = self._connections[node]
         try:
             await connection.connect()

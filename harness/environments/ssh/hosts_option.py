@@ -76,7 +76,11 @@ def validate_host(host: SshHost) -> None:
 
 
 def read_host_entries(option: str, example: str = EXAMPLE) -> Iterable[tuple[str, str]]:
-    """Return (position, text) for each host. The position, such as `line 3: `, is a prefix for error messages."""
+    """Return (position, text) for each host. The position, such as `line 3: `, is a prefix for error messages.
+
+    `option` is a comma-separated list if it has an equals sign, else a file. An unreadable file raises `UsageError`,
+    which suggests `example`.
+    """
     if not option.strip():
         return []  # Path would treat it as the current directory
     if "=" in option:

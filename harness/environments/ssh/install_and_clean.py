@@ -72,7 +72,10 @@ async def install(connection: SshConnection, directory: str) -> None:
 
 
 async def _make_venv(connection: SshConnection, python: str, directory: str) -> str:
-    """Create the virtual environment, without pip, and return its directory for packages."""
+    """Create the virtual environment, without pip, and return its directory for packages.
+
+    Raises `UsageError` if that Python lacks the module venv.
+    """
     command = ("sh", "-euc", _CREATE_VENV_SCRIPT, "sh", python, f"{directory}/venv", interpreter(directory))
     packages = await connection.run(*command)
     if not packages:
@@ -86,7 +89,7 @@ async def package_files(abi: str) -> Mapping[str, bytes]:
 
 
 async def _query_python(connection: SshConnection) -> tuple[str, str]:
-    """Return the ABI and the path of root's python3."""
+    """Return the ABI and the path of root's python3. Raises `UsageError` if it is missing or too old."""
     output = await connection.run("sh", "-c", _QUERY_PYTHON_SCRIPT, as_root=True)
     needed = f"{connection.host.node}: needs python3 {_MIN_PYTHON[0]}.{_MIN_PYTHON[1]} or newer"
     if not output:

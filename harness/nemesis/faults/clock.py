@@ -43,6 +43,7 @@ class ClockSkew(Injection, frozen=True):
         await environment.on_all(self.nodes, lambda node: environment.set_clock(node, ClockSetting()))
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        """Return the offsets that clearly exceed the measurement error, and the rates. Ignores unreadable clocks."""
         deviations = {node: _measure_deviation(observed.before, observed.now, node) for node in self.nodes}
         # A clock that cannot be read, because its node was killed meanwhile, is no evidence against the fault.
         readable = {node: deviation for node, deviation in deviations.items() if deviation}
@@ -105,6 +106,7 @@ class ClockFault(NodeFault, frozen=True, kw_only=True):
     strobe: float = parameters["strobe"].default
 
     def resolve(self, view: ClusterView, random: Random) -> ClockSkew:
+        """Choose among the nodes that answer, with a setting for each. Random offsets are large enough to measure."""
         # The fault can be proved only on a node whose clock can be read.
         nodes = choose_nodes(self.target, view.only_responding, random)
         is_exact = all(status.clock_ns is not None and not status.error_ns for status in view.now.statuses.values())

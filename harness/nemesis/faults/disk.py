@@ -82,6 +82,10 @@ class FaultyDisks(Injection, frozen=True):
         await environment.on_all(self.nodes, repair)
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        """Return how much the kind's counter has grown on each node.
+
+        Dedicated disks prove `full` by having no free space, once a write was refused or a short wait has passed.
+        """
         counter = _COUNTERS[self.kind]
         counts = nonzero_counts(
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
@@ -131,6 +135,10 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         return request.get("kind", "full") == "full"
 
     def resolve(self, view: ClusterView, random: Random) -> FaultyDisks:
+        """Choose among the nodes that have writes to do.
+
+        A kind that stops nodes hits no more of them than it takes to lose the majority.
+        """
         setting = _KINDS[self.kind]
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)

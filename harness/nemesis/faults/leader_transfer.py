@@ -17,6 +17,7 @@ class Transferred(Injection, frozen=True):
         return f"to {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+        """Ask the leader to hand over, and return whether it agreed. Raises `NoTargetError` if it did not."""
         agreed = await environment.on_all(self.nodes, environment.members.transfer)
         if not any(agreed.values()):
             raise NoTargetError(f"no leader agreed to hand over {self.describe()}")

@@ -45,6 +45,7 @@ class ChangedMembers(Injection, frozen=True):
         return f"{self.kind} {', '.join(self.nodes)}"
 
     async def apply(self, environment: FaultActions) -> None:
+        """Start the change in the background. Raises `NoTargetError` if too few other nodes would be left."""
         others = [node for node in environment.nodes if node not in self.nodes]
         needed = len(environment.nodes) // 2 + 1 if self.kind == "replace" else 1
         if len(others) < needed:
@@ -63,6 +64,7 @@ class ChangedMembers(Injection, frozen=True):
         environment.members.change(environment.nodes)
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        """Require that, by the leader's report, every old member is gone and every new one has applied entries."""
         members = _reported_members(observed.now)
         ended = {node: pid for node in self.nodes if (pid := _replaced_pid(node, observed))}
         gone = {
@@ -82,6 +84,7 @@ class ChangedMembers(Injection, frozen=True):
         return {"members_after": tuple(_reported_members(observed.now).values())}
 
     def remains(self, observed: Observations) -> str | None:
+        """The change remains until the leader reports a member at every node, and each target has applied entries."""
         members = _reported_members(observed.now)
         if members.keys() != observed.now.nodes.keys():
             return f"the members are {', '.join(members.values()) or 'unknown'}"
@@ -133,6 +136,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     kind: str
 
     def resolve(self, view: ClusterView, random: Random) -> ChangedMembers:
+        """Choose the targets. A `swap` adds random nodes to make one or two pairs, or raises `NoTargetError`."""
         nodes = choose_nodes(self.target, view, random)
         if self.kind == "swap":
             count = min(2, (len(view.nodes) - 1) // 2, len(view.up) // 2)

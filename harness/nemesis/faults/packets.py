@@ -83,6 +83,7 @@ class ShapedTraffic(Injection, frozen=True):
         )
 
     def lost(self, observed: Observations) -> str | None:
+        """Report a missing filter, or a missing queue if the traffic needs one."""
         needs_queue = self.traffic != Traffic(loss=self.traffic.loss)
         idle = [node for node in self.nodes if needs_queue and not observed.now.nodes[node].get(QueueCounts).running]
         if idle:

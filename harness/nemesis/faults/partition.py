@@ -108,6 +108,7 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         return request.get("shape") in _MINORITY_SHAPES
 
     def resolve(self, view: ClusterView, random: Random) -> Partition:
+        """Choose a partition of this shape. Raises `NoTargetError` unless it separates two running nodes."""
         grudge = self._choose_grudge(view, random)
         if not grudge:
             raise NoTargetError(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")

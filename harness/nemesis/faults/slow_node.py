@@ -38,6 +38,7 @@ class DutyCycle(Injection, frozen=True):
         return {"stopped_share": shares} if min(shares.values()) >= self.share * _MIN_OBSERVED_FRACTION else None
 
     def lost(self, observed: Observations) -> str | None:
+        """Report nodes that are no longer seen stopped, unless the share is too small to be sampled reliably."""
         if self.share <= _MIN_OBSERVED_FRACTION:  # short stops may fall between two samples
             return None
         running = [node for node in self.nodes if not observed.now.nodes[node].get(Slowdown).stopped_share]

@@ -123,6 +123,7 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
         return "killed"
 
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+        """Crash the node. If its member has left the cluster meanwhile, undo that and raise `NoTargetError`."""
         member = environment.member(self.node)
         was_running = await self._crash(environment)
         if environment.members.is_vacant(self.node) or environment.member(self.node) != member:
@@ -139,6 +140,7 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
             await environment.start(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        """Require that the node was killed or stalled in a sync, and that no process is left, even on its port."""
         stalled = observed.increase(self.node, lambda observation: observation.get(DiskCounts).stalled)
         was_hit = stalled or (observed.hit or {}).get(self.node)
         if not was_hit or observed.now.nodes[self.node].pid is not None or observed.listeners(self.node):
@@ -270,6 +272,7 @@ class EventFault(Fault, frozen=True, kw_only=True):
         return False
 
     def resolve(self, view: ClusterView, random: Random) -> TriggeredInjection:
+        """Target the trigger's node, or raise `NoTargetError`. `sync` is a power loss at a random step of syncing."""
         trigger = view.trigger
         if trigger is None or trigger.node not in view.up:
             raise NoTargetError("nothing has happened at a node that can be hit")
