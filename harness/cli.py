@@ -110,7 +110,10 @@ def _require_command() -> None:
 
 
 def main() -> None:
-    """Run the command line and exit. SIGTERM and SIGHUP interrupt it like Ctrl-C, unless nohup had SIGHUP ignored."""
+    """Run the command line and exit. SIGTERM and SIGHUP interrupt it like Ctrl-C, unless nohup had SIGHUP ignored.
+
+    If other threads are still running, the process exits without waiting for them.
+    """
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -155,7 +158,7 @@ def _load_bad_input_errors() -> tuple[type[Exception], ...]:
 
 
 def _run_command_line(arguments: list[str]) -> _Exit:
-    """Run the command line and return how it ended. Exceptions become exit codes here and nowhere else."""
+    """Run the command line and return how it ended. Exceptions are printed and become exit codes only here."""
     terminal = Terminal()
     try:
         code = build_application(arguments)(arguments, prog_name="splitbrain", standalone_mode=False)

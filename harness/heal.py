@@ -43,7 +43,10 @@ def heal_unrecorded(say: Say) -> bool:
 
 
 def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
-    """Clean up after one run, report each step through `say`, and return whether the cleanup was complete."""
+    """Clean up after one run, report each step through `say`, and return whether the cleanup was complete.
+
+    If it was, the undo log is removed.
+    """
     if isinstance(log, UnreadableLog):
         say(f"{log.path}: not cleaned up: {log.reason}")
         return False

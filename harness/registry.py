@@ -73,7 +73,10 @@ class OpenRegistry(Registry[type[T]]):
             raise self._build_unknown_name_error(name)
 
     def find(self, name: str) -> type[T]:
-        """Return the class of that name. Raises `UsageError` if there is none, or if it cannot be imported."""
+        """Return the class of that name, executing user code if the name refers to it.
+
+        Raises `UsageError` if there is none, if it cannot be imported, or if it does not extend the base class.
+        """
         if name in self:
             return self[name]
         try:
@@ -161,14 +164,14 @@ def _load_module(location: str) -> ModuleType:
 
 
 def _import_user_module(name: str) -> ModuleType:
-    """Import a module, from the working directory if it is not installed."""
+    """Import a module, after appending the working directory to `sys.path`."""
     if (cwd := str(Path.cwd())) not in sys.path:
         sys.path.append(cwd)
     return import_module(name)
 
 
 def _load_file(path: Path) -> ModuleType:
-    """Load a Python file as a module. It is executed once, and may import modules from its directory."""
+    """Load a Python file as a module. It is executed once, and its directory is appended to `sys.path`."""
     path = path.resolve(strict=True)
     name = f"{path.stem}_{crc32(bytes(path)):08x}"
     if name in sys.modules:

@@ -101,6 +101,7 @@ class FileUndoLog:
     """The undo log of one run. Raises `UsageError` if it cannot be created: no fault may be injected without it."""
 
     def __init__(self, run: RunEntry) -> None:
+        """Create and lock the file, and durably write `run` as its first line."""
         directory = state_directory() / _DIRECTORY
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)

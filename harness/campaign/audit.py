@@ -79,7 +79,7 @@ def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) ->
 
 
 def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job]) -> str | None:
-    """Return an error message if a run's files are damaged or the run does not belong to this campaign."""
+    """Return an error message if a run's files are damaged or missing, or it does not belong to this campaign."""
     key, attempt = parse_run_name(record.run.name)
     job, assignment = jobs.get(key), record.assignment
     if job is None:
@@ -133,7 +133,11 @@ def _compare_with_summary(
     planned: int,
     unmerged: Sequence[str],
 ) -> Iterator[str]:
-    """Yield a message for each difference between `summary.json` and the runs on disk."""
+    """Yield a message for each difference between `summary.json` and the runs on disk, and for its own contradictions.
+
+    Also yields the summary's `missing` lines, except those in `unmerged`. Runs in `problems` are not reported as
+    absent.
+    """
     try:
         summary = untrusted_files.load(campaign.summary, Summary)
     except BadRecord as error:

@@ -78,6 +78,8 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
     """Yield the rows of the tasks as they finish, then close the client. Tasks are taken lazily.
 
     Raises `EnvironmentFailure` if the scheduler is lost; runs in flight then have no row, and are repeated on resume.
+    If it stops early, the other tasks are cancelled, and failures that were not yet fetched are marked in
+    `check.state`.
     """
     source = iter(tasks)
     in_flight: dict[str, Task] = {}
@@ -164,7 +166,7 @@ def unpack_run(packed: bytes) -> RemoteRun:
 def _fetch_run(task: Task, future: Future, client: Client) -> Row:
     """Write the files of a finished task to its directory, the row last, and return the row.
 
-    A task that raised an exception on its worker is recorded as a crash.
+    A task that raised an exception on its worker is recorded as a crash. A failed run is first marked in `check.state`.
     """
     # If the worker that holds the result was lost, this blocks until another worker has repeated the run.
     with _translate_scheduler_errors(client):

@@ -66,7 +66,7 @@ _LEGACY_DATA_FILES = r"boot|synced|snapshot|wal-\d{8}\.log"
 
 
 def list_run_files(run: Path, keep: Collection[str] = ()) -> list[Path]:
-    """Return the generated files in a run's directory, except the files named in `keep`."""
+    """Return the generated files and subdirectories of a run, including its shrunk run, except the files in `keep`."""
     entries = _scan_directory(run)
     paths = []
     if any(entry.is_dir(follow_symlinks=False) for entry in entries.values()):
@@ -108,7 +108,7 @@ def _may_have_artefact(run: Path, present: Collection[str]) -> bool:
 
 
 def list_campaign_files(campaign: Path) -> list[Path]:
-    """Return the generated files in a campaign's directory, except the marker of a pruned campaign."""
+    """Return the generated paths in a campaign's directory, runs included, except the marker of a pruned campaign."""
     entries = _scan_directory(campaign)
     paths = []
     for name, entry in entries.items():
@@ -184,7 +184,7 @@ def _has_header(path: str, pattern: bytes) -> bool:
 
 
 def _list_generated_node_files(run: Path, names: Collection[str]) -> list[Path]:
-    """Return the generated files and directories inside the directories of the run's nodes."""
+    """Return the generated paths in and including the nodes' directories. `names` are the run directory's entries."""
     test = read_test(run)
     if isinstance(test.nodes, list):
         nodes = [name for name in names if name in test.nodes]

@@ -142,7 +142,10 @@ class CampaignDirectory:
         return self.summary.exists()
 
     def definition(self) -> Definition:
-        """Return `campaign.json`. Raises `UsageError` if it is unreadable or contradicts itself."""
+        """Return `campaign.json`, with legacy names upgraded.
+
+        Raises `UsageError` if it is unreadable, has a newer schema, or contradicts itself.
+        """
         file = self.path / CAMPAIGN_FILE
         try:
             content = untrusted_files.read(file)
@@ -190,7 +193,7 @@ class CampaignDirectory:
                 raise UsageError(f"{file}: {error.strerror}; splitbrain did not write it, so remove it") from None
 
     def create_run_directory(self, job: Job, began: float, campaign: str) -> tuple[Path, Assignment]:
-        """Create the directory for the next attempt at a job, atomically with its `job.json`.
+        """Create the directory for the next attempt at a job, atomically with its `job.json` and `check.state`.
 
         `campaign` is the name in the definition, since the campaign's directory may have been renamed.
         """
@@ -225,7 +228,10 @@ class CampaignDirectory:
 
 
 def create_directory(store: Path, name: str, definition: Definition, now: datetime | None = None) -> CampaignDirectory:
-    """Create the directory of a campaign, named after its plan and the time. Raises `UsageError`."""
+    """Create a campaign's directory, named after its plan and the time, and save the definition under that name.
+
+    Raises `UsageError`.
+    """
     path = store.resolve() / f"{name}-{stamp(now)}"
     try:
         path.mkdir(parents=True)
@@ -270,7 +276,10 @@ def _upgrade_definition(definition: Definition) -> Definition:
 
 
 def _compare_with_plan(definition: Definition) -> str | None:
-    """Return an error message if the definition is inconsistent with the plan that it contains."""
+    """Return an error message if the definition contradicts its own plan, or has invalid shards or too many runs.
+
+    A recorded budget for the store is an error too.
+    """
     plan = definition.load_plan()
     if len(definition.cells) * len(definition.seeds) > MAX_RUNS:
         return f"more than {MAX_RUNS} runs, the maximum for a campaign"

@@ -23,7 +23,10 @@ def expand_cells(plan: Plan) -> list[Cell]:
 
 
 def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
-    """Return the cell with these values of the axes, without the options that its environment does not have."""
+    """Return the cell with these values of the axes, without the options that its environment does not have.
+
+    A simulated cell gets the plan's `sim_rate` if the axis `rate` is at its default.
+    """
     env = values["env"]
     options = {
         name: value

@@ -31,7 +31,11 @@ class FailureGroup(msgspec.Struct, frozen=True):
 
 
 def group_failures(rows: Iterable[Row], is_known: Callable[[Row, Signature | None], bool]) -> list[FailureGroup]:
-    """Return the invalid runs grouped by signature: new ones first, then the most frequent."""
+    """Return the invalid runs grouped by signature: new ones first, then the most frequent.
+
+    A run joins a group for each new failure of the first check that has any, or else for each known failure of its
+    first failed check.
+    """
     groups: dict[tuple[Signature | None, bool], list[Row]] = {}
     also: dict[Signature | None, set[Signature]] = {}
     for row in rows:

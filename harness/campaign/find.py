@@ -66,7 +66,7 @@ class CampaignEntry(msgspec.Struct, frozen=True, kw_only=True):
 def find_campaign(store: Path, text: str) -> CampaignDirectory:
     """Return the newest campaign of the plan with that name or file, or the campaign with that path or name.
 
-    Raises `UsageError`.
+    Raises `UsageError` if there is none, or if it is a symlink.
     """
     if (entry := find_newest(store, text)) is not None:
         _reject_symlink(entry.campaign.path)
@@ -178,7 +178,10 @@ def _is_campaign_symlink(entry: os.DirEntry[str]) -> bool:
 
 
 def _read_entry(store: Path, name: str) -> CampaignEntry | None:
-    """Return the entry for a directory of the store, or None if the directory is not a campaign."""
+    """Return the entry for a directory of the store, or None if the directory is not a campaign.
+
+    The entry of a symlink, or of a campaign whose definition is unreadable, is inferred. A pruned campaign has none.
+    """
     if name.startswith(".") or is_link_name(name):
         return None
     campaign = CampaignDirectory(store, store / name)
@@ -206,7 +209,10 @@ def _list_run_directories(campaign: Path) -> list[Path]:
 
 
 def _infer_entry(campaign: CampaignDirectory, runs: Sequence[Path]) -> CampaignEntry | None:
-    """Infer the entry of a campaign without a readable definition from its runs, or else from its directory name."""
+    """Infer the entry of a campaign without a readable definition from its runs, or else from its directory name.
+
+    Return None if neither gives a campaign's name and there is no `campaign.json`.
+    """
     name, began = campaign.name, None
     for run in runs:
         with suppress(BadRecord):

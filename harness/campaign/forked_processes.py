@@ -96,7 +96,10 @@ class ChildProcesses:
         self.stopping = False
 
     def start(self, arguments: Sequence[str], memory_mb: int, output: Path) -> RunProcess | None:
-        """Start `splitbrain` with these arguments. Return None if `stop` has been called. Raises `OSError`."""
+        """Start `splitbrain` with these arguments, from an idle or new fork server, with its stderr in `output`.
+
+        Return None if `stop` has been called. Raises `OSError`.
+        """
         with self._lock, output.open("wb") as errors:
             if self.stopping:
                 return None
@@ -113,7 +116,10 @@ class ChildProcesses:
         return process
 
     def reap(self, process: RunProcess) -> int:
-        """Forget a process that has ended with its whole group, and return its exit code."""
+        """Forget a process that has ended with its whole group, and return its exit code.
+
+        Its fork server becomes idle. If that server has died, the exit code is the server's.
+        """
         with self._lock:
             self._running.discard(process)
         try:
@@ -127,7 +133,7 @@ class ChildProcesses:
         return code
 
     def stop(self) -> None:
-        """Ask all processes to end, and start no more."""
+        """Send SIGTERM to all processes, close the idle fork servers, and start no more."""
         with self._lock:
             self.stopping = True
             self._signal_all(signal.SIGTERM)

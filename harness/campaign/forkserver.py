@@ -50,7 +50,10 @@ def main() -> None:
 
 
 def serve_fork_requests() -> bool:
-    """Fork a child for each request. Returns True in each child, and False in the server once the socket is closed."""
+    """Fork a child for each request. Returns True in each child, and False in the server once the socket is closed.
+
+    The server replies with the child's process id and, after a second line, with its exit code.
+    """
     server_pid = os.getpid()
     while request := sys.stdin.buffer.readline():
         pid = os.fork()
@@ -79,7 +82,10 @@ def _send_reply(number: int) -> None:
 
 
 def _set_up_child(server_pid: int, words: Sequence[str], memory_bytes: int, output: str) -> None:
-    """Set the process group, standard streams, memory limit and command-line arguments of a forked child."""
+    """Set the process group, standard streams, memory limit and command-line arguments of a forked child.
+
+    The child gets SIGTERM when the server exits.
+    """
     os.setpgid(0, 0)
     with open(os.devnull, "r+b") as devnull, open(output, "ab") as errors:
         for descriptor, file in enumerate((devnull, devnull, errors)):

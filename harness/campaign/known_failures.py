@@ -119,6 +119,7 @@ class Baseline(msgspec.Struct, frozen=True):
         """Return the entries that accept the failure of `row` with this signature.
 
         A legacy signature accepts every violation that its check found, because earlier releases stopped at the first.
+        Unless `every_check` is set, the run's first legacy signature also accepts the failures of its other checks.
         """
         if signature is None:
             return []

@@ -26,7 +26,10 @@ Table = Mapping[str, Any]
 
 
 def load_plan(path: Path | None, options: Table) -> Plan:
-    """Load the plan in a file, if any, and apply `options`. Raises `UsageError` with all validation errors."""
+    """Load the plan in a file, if any, and apply `options`. Raises `UsageError` with all validation errors.
+
+    The plan's name defaults to that of the file.
+    """
     table = apply_overrides(_read_toml(path) if path is not None else {}, options)
     if path is not None:
         table = {"name": re.sub(r"[^a-z0-9_.-]", "-", path.stem.lower()).lstrip("-_.") or "campaign", **table}

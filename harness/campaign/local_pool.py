@@ -77,7 +77,10 @@ def run_all(tasks: Iterable[Task], jobs: int) -> Generator[Row, None, None]:
 
 
 def run_task(task: Task, children: ChildProcesses) -> Row:
-    """Execute a run, and return its row, which is also saved in the run's directory."""
+    """Execute a run, and return its row, which is also saved in the run's directory.
+
+    A process that cannot be started is recorded as a crash.
+    """
     arguments = [*task.assignment.cell.to_arguments(), "--seed", str(task.assignment.seed)]
     try:
         check_state_file.reserve(task.run)  # on a remote worker, the directory does not have it yet
@@ -90,7 +93,11 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
 def run_process(
     arguments: Sequence[str], run: Path, store: Path, limits: RunLimits, children: ChildProcesses
 ) -> ProcessExit:
-    """Call `splitbrain run` with these arguments, in the run's directory, and return how its process ended."""
+    """Call `splitbrain run` with these arguments, in the run's directory, and return how its process ended.
+
+    The process is terminated after `limits.wall_s`. If the pool is stopping, none is started and the run is
+    interrupted.
+    """
     began = time.monotonic()
     command = ["run", *arguments, "--store", str(store), "--directory", str(run), "--json"]
     process = children.start(command, limits.memory_mb, run / OUTPUT)
@@ -119,7 +126,10 @@ def run_process(
 
 
 def _await_teardown(pending: set[Future[Row]], children: ChildProcesses) -> None:
-    """Wait until all runs have ended. A second Ctrl-C is forwarded to them and limits the wait to five seconds."""
+    """Wait until all runs have ended. A second Ctrl-C is forwarded to them and limits the wait to five seconds.
+
+    Raises `Interrupted` if runs remain after that.
+    """
     try:
         wait(pending)
     except KeyboardInterrupt:

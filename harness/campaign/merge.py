@@ -35,6 +35,7 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
 
     If two shards contain the same run, the worse result is kept. A damaged run is not copied and is reported as
     missing. Raises `UsageError` if the shards belong to different plans, and `EnvironmentFailure` if copying fails.
+    Drafts that killed merges left in the store are removed.
     """
     audits = [audit_campaign(shard) for shard in shards]
     first = audits[0].definition
@@ -111,7 +112,10 @@ def _list_shards(definition: Definition) -> Sequence[tuple[int, int]]:
 
 
 def _describe_shard_problems(shard: CampaignDirectory, audit: Audit, worst: Mapping[str, RunRecord]) -> list[str]:
-    """Describe the shard's missing runs, and its failures that the merge replaces with another shard's run."""
+    """Describe the shard's missing runs, and its failures that the merge replaces with another shard's run.
+
+    A shard that has not ended is reported too.
+    """
     hidden = [
         record.run.name for record in audit.records if _hides_failure(_get_row(worst[record.job]), _get_row(record))
     ]

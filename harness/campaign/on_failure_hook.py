@@ -34,7 +34,10 @@ class FailureHook:
             self._seen_signatures.update(row.failures)
 
     def run_ended(self, row: Row, say: Callable[[str], None]) -> None:
-        """Call the command if the run failed in a new way. Its errors are passed to `say`, never raised."""
+        """Call the command if the run failed in a new way, and mark the run's failures as seen.
+
+        The end of the command's output and its errors are passed to `say`, never raised.
+        """
         new = [signature for signature in row.failures if signature not in self._seen_signatures]
         if self._command is None or not new:
             return

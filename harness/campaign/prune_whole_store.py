@@ -194,7 +194,10 @@ class _Pruner:
                 self.try_step(step, candidate)
 
     def find_removable(self, candidates: Iterable[_Candidate]) -> dict[Path, list[Path]]:
-        """Return the candidates that could still be removed, each with the paths that this would delete."""
+        """Return the candidates that could still be removed, each with the paths that this would delete.
+
+        A candidate that is running or not writable is reported, and skipped from then on.
+        """
         removable: dict[Path, list[Path]] = {}
 
         def consider(candidate: _Candidate) -> None:
@@ -298,7 +301,10 @@ class _Pruner:
         self._is_synced = False
 
     def sync_store(self) -> None:
-        """Bring the links and the catalogue up to date, and measure the store again."""
+        """If anything was deleted, bring the links and the catalogue up to date, and measure the store again.
+
+        Folders that are now empty are removed.
+        """
         if self._is_synced:
             return
         self._is_synced = True
@@ -329,7 +335,10 @@ class _Pruner:
             delete_generated_files.delete(paths)
 
     def _predict_catalogue_size(self, rows: Sequence[Row]) -> None:
-        """Apply a dry run's changes to a copy of the catalogue, whose size does not follow from its row count."""
+        """Apply a dry run's changes to a copy of the catalogue, whose size does not follow from its row count.
+
+        `_measure_tree` then uses the size of the copy. Errors are ignored.
+        """
         with suppress(OSError, sqlite3.DatabaseError, UsageError), tempfile.TemporaryDirectory() as directory:
             file = Path(directory, catalogue.FILE)
             catalogue.copy_catalogue(self._store, file, with_listing_indexes=False)
@@ -358,7 +367,7 @@ class _Pruner:
         return sum(_count_bytes_on_disk(path.lstat()) for path in paths if str(path) not in self._deleted_paths)
 
     def _measure_tree(self, root: str, excluded: Collection[str] = ()) -> int:
-        """Return the bytes that a file or a directory takes."""
+        """Return the bytes that a file or a directory takes, without `excluded` and the paths that count as deleted."""
         total, paths = 0, [root]
         while paths:
             if (path := paths.pop()) not in self._deleted_paths and path not in excluded:

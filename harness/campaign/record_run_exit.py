@@ -94,10 +94,10 @@ def _explain_possible_violation(run: Path) -> str | None:
 
 
 def _save_row(run: Path, row: Row) -> None:
-    """Save the row durably. Raises `EnvironmentFailure` if that fails.
+    """Save the row durably, and remove `check.state` unless it shows a possible violation.
 
-    The error is a `LostViolationError` if the run may have found a violation, because the exception is all that a
-    campaign learns of such a run on a remote worker.
+    Raises `EnvironmentFailure` if saving fails. The error is a `LostViolationError` if the run may have found a
+    violation, because the exception is all that a campaign learns of such a run on a remote worker.
     """
     try:
         save(run / "row.json", row)

@@ -32,7 +32,10 @@ def list_surplus_files(run: Path, keeps: str) -> list[Path]:
 
 
 def reduce_run(store: Path, row: Row, keeps: str) -> Row:
-    """Delete the surplus files of a run, and return its new row. Raises `BadRecord` if the run is outside the store."""
+    """Delete the surplus files of a run, and return its new row, which is also saved if the run has a campaign.
+
+    Raises `BadRecord` if the run is outside the store.
+    """
     run, reduced = require_inside(store, store / row.run), msgspec.structs.replace(row, keeps=keeps)
     is_saved = row.campaign is None or row.keeps == keeps  # a single run has no row.json
     if not is_saved:
@@ -60,7 +63,7 @@ class Retention:
         self._warned = False
 
     def add(self, row: Row) -> list[Row]:
-        """Take account of a finished run, and return the rows of the runs that were pruned for it."""
+        """Add a finished run, prune the oldest valid runs beyond the plan's limits, and return their new rows."""
         self._used_bytes += self._measure_run(row) if self._max_bytes is not None else 0
         if row.verdict is Outcome.VALID and row.keeps == "all":
             self._full_runs.append(row)
@@ -73,7 +76,10 @@ class Retention:
         return [*pruned, *self._enforce_budget()]
 
     def _enforce_budget(self) -> Iterable[Row]:
-        """Prune the oldest valid runs until the disk budget is met, and return their new rows."""
+        """Prune the oldest valid runs until the disk budget is met, and return their new rows.
+
+        Runs are reduced to their results first, and then to their rows. If that is not enough, this warns once.
+        """
         if self._max_bytes is None or self._used_bytes <= self._max_bytes:
             return []
         pruned, before = [], self._used_bytes

@@ -33,7 +33,10 @@ _MAX_WALL_TO_CPU_RATIO = 30
 
 
 def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline, say: Say) -> None:
-    """Shrink new failures within the plan's budget, most frequent first. Each may use half of the remaining budget."""
+    """Shrink new failures within the plan's budget, most frequent first. Each may use half of the remaining budget.
+
+    The last may use all of it.
+    """
     failures, remaining_s = _find_shrinkable_failures(campaign, baseline), plan.shrink.budget_s
     for index, failure in enumerate(failures):
         if index and remaining_s < _MIN_BUDGET_S:
@@ -47,7 +50,10 @@ def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline,
 
 
 def _find_shrinkable_failures(campaign: CampaignDirectory, baseline: Baseline) -> list[FailureGroup]:
-    """Return the new failures that have not been shrunk yet. Only the built-in Raft can be shrunk, in the simulator."""
+    """Return the new failures that have not been shrunk yet, at most one per run.
+
+    Only the built-in Raft can be shrunk, in the simulator.
+    """
     audit = audit_campaign(campaign)
     # A row may refer to user code, and the user has only agreed to run the code in the campaign's own cells.
     cells = {cell for cell in audit.definition.cells if cell.system == Raft.name}

@@ -161,7 +161,10 @@ def _create_gate_runner(
 
 
 def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignDirectory | None = None) -> None:
-    """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer."""
+    """Prune the store to the plan's budget. The `current` campaign is kept, even if another one is newer.
+
+    Errors are only reported.
+    """
     from splitbrain.harness.campaign.prune_whole_store import prune_store
 
     def step() -> None:
@@ -187,7 +190,11 @@ def _load_campaign_to_resume(
     options: dict[str, Any],
     shard_spec: tuple[int, int],
 ) -> tuple[CampaignDirectory, Definition, Plan]:
-    """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all."""
+    """Return the campaign to resume: the one named, the latest of the given plan or name, or the latest of all.
+
+    Its definition and its plan with `options` applied are returned too. Raises `UsageError` if the plan has changed, if
+    it is an incomplete merged campaign, or if it runs custom code that the user has not named.
+    """
     from splitbrain.harness.campaign.find import find_campaign, find_campaign_to_resume, require_resumable
     from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
     from splitbrain.harness.campaign.plan_diff import require_unchanged
@@ -266,6 +273,7 @@ def _run_campaign(
     """Run the campaign under its lock, shrink its new failures, write its reports, and return its summary.
 
     If the campaign is interrupted, or its environment fails after a run has started, print the command that resumes it.
+    Docker images that the runs share are built first.
     """
     from splitbrain.harness.campaign.known_failures import EMPTY_BASELINE
     from splitbrain.harness.campaign.on_failure_hook import FailureHook
@@ -296,7 +304,10 @@ def _run_campaign(
 def _report_results(
     campaign: CampaignDirectory, summary: Summary, gate_runner: GateRunner | None, gate: Gate, terminal: Terminal
 ) -> int:
-    """Print the summary and, with `--gate`, the gate's decision. Return the exit code."""
+    """Print the summary and return the exit code. With `--gate`, also evaluate the gate and write its reports.
+
+    The gate's decision is then printed too, and determines the exit code.
+    """
     from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
 
     result = gate_runner.decide(campaign, gate) if gate_runner is not None else None

@@ -204,7 +204,10 @@ def _require_writable(graph: Path | None) -> None:
 
 
 def _check_all(requests: Sequence[FileCheck]) -> list[FileResult]:
-    """Return the results in the order of the requests. Errors are raised only if there is a single request."""
+    """Return the results in the order of the requests. Errors are raised only if there is a single request.
+
+    Several files are checked in parallel processes. The verdict of a file whose process is killed is unknown.
+    """
     if len(requests) == 1:
         return [_check_with_deadline(requests[0])]
     if not hasattr(os, "fork"):  # as on Windows
@@ -259,7 +262,7 @@ def _describe_error(error: Exception) -> str:
 
 
 def _check_catching_errors(request: FileCheck) -> FileResult:
-    """Check one of several files, and return any error as its result instead of raising it."""
+    """Check one of several files without raising: bad input gives an `error` result, and a crash an unknown one."""
     start = time.perf_counter()
     try:
         return _check_with_deadline(request)
@@ -279,7 +282,10 @@ def _build_unchecked_result(
 
 
 def _check_with_deadline(request: FileCheck) -> FileResult:
-    """Return the result of one file or run directory, within the time limit."""
+    """Return the result of one file or run directory. With a time limit, it is checked in a child process.
+
+    The verdict is unknown if that process times out or is killed.
+    """
     start, limit_s = time.perf_counter(), request.budget.seconds
     if limit_s is None:
         return _check_path(request)
@@ -306,7 +312,11 @@ def _check_path(request: FileCheck) -> FileResult:
 
 
 def _check_history(request: FileCheck) -> FileResult:
-    """Load a history and check it, by its recorded workload if it has one, and otherwise by a model."""
+    """Load a history and check it, by its recorded workload if it has one, and otherwise by a model.
+
+    The verdict is unknown if the budget runs out while loading. With a model, `--explain` also classifies the
+    unfinished operations, or raises `UsageError` for transactions.
+    """
     start = time.perf_counter()
     meter = Meter(request.budget)
     try:
@@ -342,7 +352,7 @@ def _build_file_result(
     unfinished: tuple[UnfinishedOperation, ...] | None,
     notes: dict[str, str],
 ) -> FileResult:
-    """Return the result in a form that can be sent between processes."""
+    """Return the result in a form that can be sent between processes, with its text and any SVG already rendered."""
     guessed = request.model == AUTO
     svg = None
     if request.wants_svg and (violation := result.violation or result.anomaly) is not None:
@@ -393,6 +403,7 @@ def _write_svg(results: Sequence[FileResult], target: Path | None) -> None:
 
 
 def _validate_limits(line_bytes: int, nesting: int, ratio: int) -> FileLimits:
+    """Return the limits on input files. Raises `UsageError` if one is out of range."""
     for option, value in (("--max-line", line_bytes), ("--max-nesting", nesting), ("--max-ratio", ratio)):
         if value <= 0:
             raise UsageError(f"{option} {value}: expected a number above 0")

@@ -84,7 +84,10 @@ def write_reports(test: Test, results: Results, directory: RunDirectory, termina
 
 
 def print_results(test: Test, results: Results, directory: RunDirectory, terminal: Terminal) -> None:
-    """Print the results, and save their reports in the run directory."""
+    """Print the results, and save their reports in the run directory.
+
+    The terminal gets only one screen of an invalid run's report.
+    """
     text = write_reports(test, results, directory, terminal)
     if terminal.json:
         terminal.document({"run": str(directory.path), **msgspec.to_builtins(results)})

@@ -73,7 +73,10 @@ def _format_path_argument(path: Path) -> str:
 
 
 def _render_history_test(artefact: Artefact, run: Path) -> str:
-    """Return a test of the violation in the recorded history. Raises `UsageError` if there is none."""
+    """Check the recorded history again, and return the source of a test of its violation.
+
+    Raises `UsageError` if there is no history or no violation, or if only a custom model rejects the history.
+    """
     test, history = artefact.definition, run / HISTORY
     if not history.exists():
         raise UsageError(f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be repeated without it")

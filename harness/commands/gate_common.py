@@ -102,6 +102,7 @@ class GateRunner:
     """
 
     def __init__(self, options: GateOptions, terminal: Terminal) -> None:
+        """Read the baseline, and create the directory `--to`."""
         from splitbrain.harness.campaign import known_failures
 
         self._options = options
@@ -176,6 +177,7 @@ class GateRunner:
             self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure")
 
     def _write_reports(self, result: GateResult) -> None:
+        """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""
         from splitbrain.harness.report.failure_explanations import save_images
 
         to = self._options.to or result.campaign.path

@@ -107,7 +107,7 @@ class Replay:
         enter_namespace(self.environment)
 
     def run(self, times: int) -> None:
-        """Replay the test `times` times."""
+        """Replay the test `times` times, each as a new run in the store, and append the results to `runs`."""
         self._warn_if_version_differs()
         for number in range(times):
             test = self._build_test(number)
@@ -172,7 +172,11 @@ class Replay:
             return None
 
     def report(self) -> None:
-        """Print the results of a single replay, or how many of several failed."""
+        """Print the results of a single replay, or how many of several failed.
+
+        Without `--json`, a single replay also gets its reports written, and the digests are compared if the replay is
+        exact.
+        """
         if self.terminal.json:
             self.terminal.document(self._to_json_object())
             return
@@ -199,7 +203,10 @@ class Replay:
         return [*lines, "the first difference is unknown: the recorded run is not available"]
 
     def _format_summary(self) -> str:
-        """Return the sentence that says whether the failure reproduced, or in how many of the replays."""
+        """Return the sentence that says whether the failure reproduced, or in how many of the replays.
+
+        If the replay diverged from the recorded run, it says that instead.
+        """
         if self.has_diverged:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
             return f"not the recorded run ({versions}); this one is {self.outcomes[0].verdict}"
@@ -237,7 +244,10 @@ class Replay:
 
 
 def _run_for_bisect(replay: Replay, times: int) -> int:
-    """Return the exit code for `git bisect run`: 125 if this version or machine cannot run the test, or crashes."""
+    """Run the replays, print their tally, and return the exit code for `git bisect run`.
+
+    That is 125 if this version or machine cannot run the test, or crashes.
+    """
     try:
         replay.prepare()
         replay.run(times)

@@ -73,7 +73,11 @@ def report_command(
 
 
 def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Path | None) -> Path:
-    """Write the HTML report or image of a run or a history, and return its path."""
+    """Write the HTML report or image of a run or a history, and return its path.
+
+    Without `output`, it goes into the run's directory or, for a file, into the working directory. Raises `UsageError`
+    rather than overwrite the history.
+    """
     from splitbrain.checkers import ModelError
     from splitbrain.harness.report.page.collect import build_report, find_history_file
 
@@ -97,7 +101,10 @@ def _write_run(path: Path, check_options: CheckOptions, suffix: str, output: Pat
 
 
 def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) -> Path:
-    """Write the HTML report of a campaign, and return its path. Raises `UsageError` if there is no such campaign."""
+    """Write the HTML report of a campaign, by default into its directory, and return its path.
+
+    Raises `UsageError` if there is no such campaign, or if `suffix` asks for an image.
+    """
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.report.campaign_page import render_campaign_page
     from splitbrain.harness.report.earlier_campaigns import load_campaign_history

@@ -37,7 +37,7 @@ _NAME_WIDTH = 10
 
 
 def _select_shared_parameters() -> Mapping[str, Parameter]:
-    """Return the options of `splitbrain run` that also apply to a smoke test."""
+    """Return the options of `splitbrain run` that also apply to a smoke test, with fewer nodes by default."""
     shared = {name: parameter for name, parameter in option_parameters().items() if name not in _EXCLUDED_OPTIONS}
     return {**shared, "nodes": shared["nodes"].replace(default=_NODES)}
 
@@ -95,7 +95,10 @@ def try_command(
 
 
 def _choose_real_environment(name: str, has_image: bool) -> str:
-    """Return the environment to use: by default the one that starts soonest. Raises `UsageError`."""
+    """Return the environment to use: by default the one that starts soonest. Raises `UsageError`.
+
+    With `has_image`, the default is Docker if it is available.
+    """
     if name == SimEnvironment.name:
         raise UsageError("--env sim: a smoke test needs real nodes; use local or docker")
     if name != AUTO:

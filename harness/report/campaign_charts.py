@@ -24,7 +24,10 @@ _HEIGHT, _WIDTH, _MAX_COLUMN_WIDTH = 120, 1060, 40
 
 
 def render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
-    """Render a table with a mark for each run. The axis with the most values forms the rows, the others the columns."""
+    """Render a table with a mark for each run. The axis with the most values forms the rows, the others the columns.
+
+    If that would be too many columns, there is a row for each cell instead.
+    """
     varied = find_varied_axes(cells)
     row_axes, column_axes = varied[:1], varied[1:]
     columns = list(dict.fromkeys(format_axes(cell, column_axes) for cell in cells))
@@ -66,8 +69,9 @@ def _format_axis_value(cell: Cell, axis: str) -> str:
 
 
 def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
-    """Render one cell of the matrix: a mark for each run in order of seeds, and the counts of outcomes other than
-    valid.
+    """Render one cell of the matrix: a mark for each run by seed, and the counts of outcomes other than valid.
+
+    In a large cell, valid runs get no mark.
     """
     counts = Counter(row.verdict for row in rows)
     not_valid = ", ".join(
@@ -135,7 +139,10 @@ def _render_trend_column(
     is_current: bool,
     url_for: Callable[[str], str],
 ) -> str:
-    """Render the bar of one campaign as SVG. `base` is the y coordinate of the axis, and `scale` the height per run."""
+    """Render the bar of one campaign as SVG. `base` is the y coordinate of the axis, and `scale` the height per run.
+
+    `x` and `step` are its left edge and width. `counts` are the numbers of invalid runs and of runs without a verdict.
+    """
     invalid, no_verdict = counts
     width, middle = step * 0.7, x + step / 2
     total = sum(campaign.counts.values())

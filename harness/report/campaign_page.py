@@ -85,6 +85,7 @@ def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
 
 
 def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: Link) -> Iterable[str]:
+    """Yield the page's sections, some of them empty. A failure is known if an earlier run in the store has it."""
     rows, began = history.audit.rows, min((row.began for row in history.audit.rows), default=0.0)
     comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
     yield render_section("New failures", *(_render_failure(failure, history, url_for) for failure in comparison.new))
@@ -109,7 +110,7 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
 
 
 def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
-    """Render a kind of failure, with its earliest run as the example and links to its other runs."""
+    """Render a kind of failure: its earliest run, first bad version and shrunk run, and links to its other runs."""
     example = failure.example
     first_bad_version = describe_first_bad_version(failure, history.all_rows)
     others = [
@@ -168,6 +169,7 @@ def _render_changes(history: CampaignHistory, url_for: Link) -> str:
 
 
 def _render_slowest_runs(rows: Sequence[Row], axes: Sequence[str], url_for: Link) -> str:
+    """Render a table of the runs that took longest, with their values on `axes`."""
     slowest = sorted(rows, key=lambda row: -row.seconds)[:_MAX_SLOWEST_RUNS]
     cells = [
         [
@@ -188,6 +190,7 @@ def _format_p99(row: Row) -> str:
 
 
 def _render_flaky_tests(history: CampaignHistory, url_for: Link) -> str:
+    """Render a table of the flaky tests in this and other campaigns, most repeated first. Empty if there are none."""
     flaky = sorted((test for test in find_repeated_tests(history.all_rows) if test.flaky), key=lambda test: -test.runs)
     cells = [
         [

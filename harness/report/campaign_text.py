@@ -15,7 +15,10 @@ _MAX_CRASHES_SHOWN = 10
 
 
 def render_summary(summary: Summary) -> list[str]:
-    """Return the lines for each kind of failure, followed by the counts. `format_verdict_line` renders the verdict."""
+    """Return the lines for each kind of failure, crashes, missing runs and the counts.
+
+    `format_verdict_line` renders the verdict.
+    """
     failures = [
         line for signature, runs in _group_by_signature(summary.runs) for line in _render_failure(signature, runs)
     ]

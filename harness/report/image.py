@@ -105,6 +105,7 @@ def _format_operation(data: PageData, index: int) -> str:
 
 
 def _draw_latency(axes: Axes, data: PageData) -> None:
+    """Plot the latency of each ok and fail operation, and the quantiles, on a logarithmic scale."""
     operations = data.operations
     calls = list(accumulate(operations.call_us))
     for number, status in enumerate(("ok", "fail")):

@@ -51,7 +51,10 @@ def _set_counts(suite: ElementTree.Element) -> None:
 
 
 def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | None], shrunk: Sequence[str]) -> None:
-    """Add the test case for a run. `new` lists the run's failures that the baseline does not accept."""
+    """Add the test case for a run. `new` lists the run's failures that the baseline does not accept.
+
+    An invalid run without new failures is marked as skipped, as is an unknown or inconclusive run.
+    """
     name = f"seed {row.seed}" if row.job is None else f"{row.job} seed {row.seed}"
     case = ElementTree.SubElement(
         suite, "testcase", classname=_text(str(row.cell)), name=_text(name), time=f"{row.seconds:.3f}"

@@ -52,7 +52,7 @@ def render_comparison(before: str, after: str, comparison: Comparison) -> str:
 
 
 def render_changes(comparison: Comparison) -> list[str]:
-    """Return the sections on failures that no longer occur and on cells that became slower."""
+    """Return the sections on failures that are gone or were not run again, and on cells that became slower."""
     lines = []
     for title, failures in (("Gone", comparison.gone), ("Not run this time", comparison.not_run)):
         lines += render_section(title, render_failure_table(failures)) if failures else []

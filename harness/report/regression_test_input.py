@@ -56,7 +56,10 @@ def _generate_candidates(violation: Violation) -> Iterator[ExportedHistory]:
 
 
 def _find_public_models(checked: Model) -> Iterator[tuple[Model, str]]:
-    """Yield public models, with their Python expressions, that accept every history that `checked` accepts."""
+    """Yield public models, with their Python expressions, that accept every history that `checked` accepts.
+
+    These are a bank with overdrafts if `checked` is a bank, and the built-in model with its name and initial state.
+    """
     name, state = checked.name, checked.initial
     if name == "bank":
         yield models.bank(state, overdrafts=True), f"models.bank({state!r}, overdrafts=True)"

@@ -122,7 +122,7 @@ def render_transactions_test(artefact: Artefact, history: History, isolation: Is
 
 
 def _format_marker_arguments(test: Test) -> Mapping[str, str]:
-    """Return the arguments of the pytest marker for a test, as Python."""
+    """Return the arguments of the pytest marker for a test, as Python. A schedule replaces `nemesis`."""
     options = {name: value for name, value in test.options().items() if not is_omitted(name, value)}
     options["seeds"] = [test.seed]
     if test.schedule is not None:

@@ -111,7 +111,10 @@ def _join_lines(lines: Sequence[str], results: Results) -> str:
 
 
 def _render_summary(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
-    """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are."""
+    """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are.
+
+    Further failures and the most frequent client errors, read from the history, are listed too.
+    """
     lines = [
         *_render_counts(results),
         *check_lines(results.checks, results.reason),

@@ -18,7 +18,10 @@ _MAX_LINES = 100
 
 
 def render_shrink_summary(summary: Summary) -> list[str]:
-    """Return the timeline of the shrunk run, how much smaller it is than the original, and how to replay it."""
+    """Return the timeline of the shrunk run, how much smaller it is than the original, and how to replay it.
+
+    If the failure was not reproduced, return only the notes.
+    """
     notes = [f"note           {note}" for note in summary.notes]
     if summary.after is None:
         return notes

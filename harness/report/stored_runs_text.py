@@ -45,7 +45,10 @@ def format_counts(counts: Mapping[str, int], shown: int) -> str:
 
 
 def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
-    """Render the details of one run: its verdict and reason, faults, statistics, and the command to repeat it."""
+    """Render the details of one run: its verdict and reason, faults, statistics, and the command to repeat it.
+
+    The checks, the most frequent errors in its history, and the start of the first check's details are included.
+    """
     lines = [
         f"run            {store / row.run}",
         f"tested         {row.cell.tested}",
@@ -77,6 +80,7 @@ def _render_checks(results: SavedResults | None) -> list[str]:
 
 
 def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
+    """Return the counts of faults, leader cuts and elections, and the details of the first few faults."""
     counts = ", ".join(f"{count} {kind}" for kind, count in row.faults.items()) or "none"
     cuts = f"leaders cut off with a minority: {row.minority_leader_cuts}, with a majority: {row.majority_leader_cuts}"
     changes = "unknown" if row.leader_changes is None else str(row.leader_changes)
@@ -118,6 +122,7 @@ def format_evidence(value: object) -> str:
 
 
 def _render_statistics(row: Row) -> Sequence[str]:
+    """Return the operation counts and, if they were measured, the rate, latency, availability and recovery time."""
     counts = ", ".join(f"{count} {kind}" for kind, count in row.operations.items())
     statistics = row.statistics
     if statistics is None:

@@ -28,7 +28,8 @@ def run_test(
     """Run the test in this process and return its results. The context manager from `watch` encloses the run.
 
     Raises `UsageError` if the system cannot run in the test's environment. For `local`, this process must be in a
-    private namespace.
+    private namespace. The operations of the main phase are appended to `issued`. For real nodes, this disables proxies
+    in `os.environ`.
     """
     if not ENVIRONMENTS[test.environment].is_simulated:
         ignore_proxies()

@@ -52,7 +52,10 @@ class Check(msgspec.Struct, frozen=True):
 
 
 def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
-    """Return an invalid check with the first failure of each signature. By default, `legacy` is that of the first."""
+    """Return an invalid check with the first failure of each signature.
+
+    Its `legacy` is the first violation's `legacy_rule` if that is set, else the argument, else the first identity.
+    """
     distinct: dict[Identity, Failure] = {}
     for failure in failures:
         distinct.setdefault(failure.identity, failure)
@@ -71,7 +74,10 @@ def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is
 
 
 def crashed_check(error: BaseException) -> Check:
-    """Return an unknown check for the exception being handled, since a checker that crashed proves nothing."""
+    """Return an unknown check for the exception being handled, since a checker that crashed proves nothing.
+
+    The check records whether memory ran out.
+    """
     trace = traceback.format_exc()
     if is_out_of_memory(trace):
         return Check(Verdict.UNKNOWN, f"{OUT_OF_MEMORY}: {error!r}", trace, is_out_of_memory=True)

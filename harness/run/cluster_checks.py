@@ -71,7 +71,7 @@ class Findings(msgspec.Struct):
 
 
 def check_raft_invariants(traces: Path, nodes: Sequence[Node]) -> Check:
-    """Check Raft's invariants over the traces of the nodes."""
+    """Check Raft's invariants over the traces of the nodes. The verdict is unknown if the checker crashes."""
     try:
         outcome = check_invariants(traces, nodes)
     except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
@@ -123,7 +123,10 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
 
 
 def check_exits(exits: Sequence[Exit]) -> Check:
-    """Check that no node crashed, given the exits that no fault explains."""
+    """Check that no node crashed, given the exits that no fault explains.
+
+    An exit with an outside cause makes the verdict unknown.
+    """
     if crashes := [Failure(str(crash), "", crash_violation(crash)) for crash in exits if crash.is_crash]:
         return failed_check(crashes)
     return Check(Verdict.UNKNOWN, str(exits[0])) if exits else Check(Verdict.VALID, "no node crashed")

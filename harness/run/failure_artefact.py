@@ -83,7 +83,8 @@ def first_signature(results: Results) -> Signature | None:
 def read_artefact(path: Path) -> Artefact:
     """Read an artefact file, or the artefact of a run directory. The run need not have failed.
 
-    Raises `UsageError` if the path is neither, and `OtherVersion` if the format is not supported.
+    Raises `UsageError` if the path is neither, and `OtherVersion` if the format is not supported. For a run without an
+    artefact file, one is built from its other files.
     """
     run = None
     if path.is_dir():

@@ -96,7 +96,10 @@ class _Violation(msgspec.Struct, frozen=True):
 
 
 def _find_violation(results: SavedResults, check: str | None) -> _Violation | None:
-    """Return the violation of the first failed check, or of the check named `check`. None if it did not fail."""
+    """Return the violation of the first failed check, or of the check named `check`. None if it did not fail.
+
+    A violation that is absent or cannot be decoded is returned empty.
+    """
     for name, saved_check in results.checks.items():
         if saved_check.verdict is Verdict.INVALID and check in (None, name):
             return convert_or_none(saved_check.violation, _Violation) or _Violation()
@@ -155,7 +158,10 @@ def _describe_first_node(process: Process, test: SavedTest) -> str:
 
 
 def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> list[TimelineEntry]:
-    """Return the latest fault and node events up to `end_s`, and earlier faults that were still active."""
+    """Return the latest fault and node events up to `end_s`, and earlier faults that were still active.
+
+    One more entry counts the omitted events.
+    """
     spans = [
         *_build_fault_entries(results),
         *((entry, -math.inf) for entry in _build_node_entries(run, results.origin)),

@@ -33,7 +33,11 @@ class _SearchContext(NamedTuple):
 
 
 def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violation: Callable[[], None]) -> Check:
-    """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid."""
+    """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
+
+    The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
+    crashes, or if replies do not fit the model. `began_ns` is the start of the main phase.
+    """
     try:
         history = History.of_events(events, HISTORY)
         result = _run_workload_check(test, history, test.check_limit_s)
@@ -62,7 +66,10 @@ def _run_workload_check(test: Test, history: History, limit_s: float | None) -> 
 
 
 def _describe_failures(result: Result, history: History, search: _SearchContext) -> Check:
-    """Build the check for an invalid result, with as many distinct failures as can be found in time."""
+    """Build the check for an invalid result, with as many distinct failures as can be found in time.
+
+    An exception in the search only marks the check as incomplete.
+    """
     legacy = None if result.violation is None else Identity(*legacy_rule(result.violation))
     failures: list[Failure] = []
     is_complete = True

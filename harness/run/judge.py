@@ -76,7 +76,8 @@ def judge(
 ) -> Results:
     """Run all checks and return the results. `run` is the run's directory, for the command that repeats it.
 
-    Calls `on_violation` once the run is known to be invalid, before any further check that may take long.
+    Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
+    take long.
     """
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]

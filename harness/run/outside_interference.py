@@ -14,7 +14,7 @@ _POLL_S = 1.0
 
 
 async def watch_ports(environment: Environment) -> None:
-    """Raise `EnvironmentFailure` if a process listens on a node's port after the node's command has exited.
+    """Poll forever, and raise `EnvironmentFailure` if a process listens on a node's port after its command exited.
 
     Faults would not reach that process, and it may not be the node at all. It must be seen in two consecutive polls.
     """

@@ -38,7 +38,10 @@ class Worker:
             self._client = client
 
     async def handle(self, operation: Event) -> Completion:
-        """Carry out the operation and return its completion: `fail` if no client could be opened."""
+        """Carry out the operation and return its completion: `fail` if no client could be opened.
+
+        Opens a client if necessary, and closes it after an `info` completion.
+        """
         if self._client is None and not self._open_error:
             await self.prepare()
         problem, self._open_error = self._open_error, ""

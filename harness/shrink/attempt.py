@@ -67,7 +67,11 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | None:
-    """Return the failure if the test reproduces it. With `hurry`, a failure late in the recovery is missed."""
+    """Simulate the test, and return the failure if it reproduces the target.
+
+    With `hurry`, the recovery limit is short, so a failure late in the recovery is missed. If the target recurs but the
+    cluster has not recovered, the test is run again with the full limit.
+    """
     quick_test = replace(test, recovery_limit_s=_SHORT_RECOVERY_S) if hurry else test
     issued: list[ScheduledOperation] = []
     began_s = time.process_time()
@@ -93,7 +97,7 @@ def violation_ns(run: Path, target: Target) -> int | None:
 
 
 def first_leader(test: Test) -> str | None:
-    """Return the node that leads when the test begins."""
+    """Return the node that leads when the test begins, by simulating it without faults and operations."""
     with tempfile.TemporaryDirectory() as scratch:
         _simulate(smaller_variants.with_faults(replace(test, operations=()), (), 1), Path(scratch))
         return failure_timeline.first_leader(Path(scratch))

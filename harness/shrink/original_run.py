@@ -44,7 +44,8 @@ def read_original(
 ) -> Original:
     """Load a run directory or an artefact. The target is the first failure of `check` whose signature contains `text`.
 
-    Raises `UsageError` if the run cannot be shrunk.
+    Raises `UsageError` if the run cannot be shrunk. An exact match of `text` is preferred. `workload` names the user's
+    custom workload. Faults of real nodes get new targets, and those that cannot be simulated are dropped.
     """
     artefact = read_artefact(path)
     if not can_simulate(system := artefact.definition.system):

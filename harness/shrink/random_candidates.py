@@ -59,7 +59,10 @@ def generate_candidate(test: Test, at_ns: int | None, number: int, random: Rando
 
 
 def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) -> Iterator[FaultWindow]:
-    """Yield `count` random recorded faults at new times, preferring late faults and those that depose a leader."""
+    """Yield `count` random recorded faults at new times, preferring late faults and those that depose a leader.
+
+    A third of the time, they are all the same fault.
+    """
     weights = [
         (5 if _deposes_leader(fault) else 1) / (len(recorded) - index + 3) for index, fault in enumerate(recorded)
     ]

@@ -151,7 +151,11 @@ class Search:
     # -- reducing it
 
     def _reduce(self, failure: Failure | None, seconds: float, seeds: int) -> None:
-        """Apply each reduction step for as long as it helps, and repeat all steps until none does."""
+        """Apply each reduction step for as long as it helps, and repeat all steps until none does.
+
+        Does this within a new stage of `seconds`, and leaves any improvement in `best`. `seeds` is the number of other
+        seeds that some steps try.
+        """
         self._start_stage(seconds)
         steps: list[Step] = [
             lambda current: smaller_variants.truncate(current.explicit_test, current.at_ns),
@@ -191,7 +195,10 @@ class Search:
         return candidates
 
     def _remove_nodes(self, seeds: int, failure: Failure) -> Iterator[Test]:
-        """Yield the failing test on smaller subsets of its nodes, also with other seeds."""
+        """Yield the failing test on smaller subsets of its nodes, also with other seeds.
+
+        Yields nothing unless the test is cheap to run.
+        """
         test = failure.explicit_test
         leader, *others = sorted(test.nodes, key=lambda node: node != failure.leader)
         for size in range(MIN_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
@@ -251,7 +258,10 @@ class Search:
         self._deadline_s = min(self._pool.cpu_s + seconds, self._search_s)
 
     def _find_failure(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
-        """Run the tests, and return the first failure smaller than `below`. Return None at the stage's deadline."""
+        """Run the tests that have not been tried, update `best`, and return the first failure smaller than `below`.
+
+        Return None at the stage's deadline, or when the tests are exhausted.
+        """
         pool, untried = self._pool, filter(self._is_new, tests)
         while pool.cpu_s < self._deadline_s and (batch := list(islice(untried, pool.jobs))):
             calls = [partial(try_candidate, self._target, test) for test in batch]

@@ -34,7 +34,10 @@ def is_closing(window: FaultWindow, end_ns: int) -> bool:
 
 
 def with_faults(test: Test, windows: Iterable[FaultWindow], end_ns: int | None = None) -> Test:
-    """Return the test with these faults and the time limit `end_ns`. Faults that last longer end with the run."""
+    """Return the test with these faults and the time limit `end_ns`. Faults that last longer end with the run.
+
+    Lasting and closing faults move to the new limit. Other faults and operations that begin at or after it are dropped.
+    """
     end_ns = limit_ns(test) if end_ns is None else max(end_ns, MS)
     schedule: list[FaultWindow] = []
     closing: set[str] = set()
@@ -54,7 +57,10 @@ def with_faults(test: Test, windows: Iterable[FaultWindow], end_ns: int | None =
 
 
 def make_explicit(test: Test, faults: Sequence[FaultWindow], issued: Sequence[ScheduledOperation]) -> Test:
-    """Return the test with its random choices replaced by the faults and operations of one of its runs."""
+    """Return the test with its random choices replaced by the faults and operations of one of its runs.
+
+    The time limit is extended to include them all.
+    """
     if test.operations is None:
         test = replace(test, operations=msgspec.json.decode(msgspec.json.encode(issued), type=Operations))
     if test.schedule is not None and all(window.resolved for window in test.schedule):
@@ -109,7 +115,10 @@ def without_each_fault(test: Test) -> Iterator[Test]:
 
 
 def restrict_to_nodes(test: Test, remaining: Sequence[str]) -> Test:
-    """Return the test on a subset of its nodes, renamed n1, n2 and so on. Clients keep their nodes if possible."""
+    """Return the test on a subset of its nodes, renamed n1, n2 and so on. Clients keep their nodes if possible.
+
+    Faults that lose all their targets are dropped, and lasting faults choose new ones.
+    """
     nodes = node_names(len(remaining))
     names = dict.fromkeys(test.nodes) | dict(zip(remaining, nodes, strict=True))
 

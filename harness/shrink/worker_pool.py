@@ -64,7 +64,10 @@ class WorkerPool:
         return [self._receive_result(worker, each_s) for worker in busy]
 
     def _receive_result(self, worker: _Worker, budget_s: float) -> Any:  # noqa: ANN401 - what the call returned
-        """Return the worker's result and add its CPU time. If it dies or times out, stop it and return None."""
+        """Return the worker's result and add its CPU time. If it dies or times out, stop it and return None.
+
+        It is then charged all of `budget_s`. Crashes and hangs are added to `problems`.
+        """
         with suppress(EOFError, OSError):
             if worker.connection.poll(min(budget_s * _WALL_CLOCK_FACTOR + 10, 86400)):
                 result, problem, cpu_s = worker.connection.recv()
@@ -95,7 +98,11 @@ class _Worker:
 
 
 def _serve(connection: Connection, other_end: Connection, scratch: str) -> None:
-    """Execute calls until the parent closes the connection. Termination signals are left to the parent."""
+    """Execute calls until the parent closes the connection. Termination signals are left to the parent.
+
+    Each reply has the result, the exception's description and the CPU time. A call that exceeds its CPU budget kills
+    the process.
+    """
     other_end.close()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
@@ -114,7 +121,10 @@ def _serve(connection: Connection, other_end: Connection, scratch: str) -> None:
 
 
 def _run_call(call: Callable[[], object]) -> tuple[object, str | None]:
-    """Return the call's result, and the description of its exception if it crashed."""
+    """Return the call's result, and the description of its exception if it crashed.
+
+    A `UsageError` is no crash: it gives (None, None).
+    """
     try:
         return call(), None
     except UsageError:  # an edit may make a test impossible

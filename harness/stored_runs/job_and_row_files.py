@@ -36,7 +36,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def load_assignment(run: Path) -> Assignment:
-    """Return the content of `job.json`. Raises `BadRecord`."""
+    """Return the content of `job.json`, with legacy names upgraded. Raises `BadRecord`."""
     path = run / "job.json"
     content = untrusted_files.read(path)
     assignment = untrusted_files.decode(path, content, Assignment)
@@ -48,7 +48,7 @@ def load_assignment(run: Path) -> Assignment:
 
 
 def load_row(run: Path) -> Row:
-    """Return the content of `row.json`, with `run` taken from the directory. Raises `BadRecord`."""
+    """Return `row.json`, with `run` taken from the directory and legacy names upgraded. Raises `BadRecord`."""
     path = run / "row.json"
     content = untrusted_files.read(path)
     row = msgspec.structs.replace(untrusted_files.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")

@@ -59,7 +59,10 @@ def read_run_row(store: Path, run: Path) -> Row | None:
 
 
 def read_record(run: Path) -> RunRecord:
-    """Read the files of a campaign run, and check them against each other."""
+    """Read the files of a campaign run, and check them against each other.
+
+    If they agree, the row's signatures and proven faults are taken from the results.
+    """
     if run.is_symlink():
         return RunRecord(run=run, problem="a symbolic link")
     try:
@@ -131,6 +134,7 @@ def build_row(
 
 
 def build_row_from_results(store: Path, run: Path, assignment: Assignment, facts: Facts, seconds: float) -> Row:
+    """Return the row of a run that has results, with its outcome, signatures, coverage and statistics."""
     results = facts.results
     outcome, ended = results.ending
     return msgspec.structs.replace(
@@ -161,7 +165,10 @@ def _extract_baseline_fields(results: SavedResults) -> dict[str, Any]:
 
 
 def _read_standalone_row(store: Path, run: Path) -> Row | None:
-    """Return the row of a run that `splitbrain run` made outside a campaign, or None if there is no run."""
+    """Return the row of a run that `splitbrain run` made outside a campaign, or None if there is no run.
+
+    The verdict is unknown if its results are unreadable, or if a valid run has a truncated file.
+    """
     if not (run / DEFINITION).exists():
         return None
     began = read_mtime(run / DEFINITION)

@@ -205,7 +205,7 @@ def read_results(directory: Path) -> SavedResults | None:
 
 
 def load_results(directory: Path) -> SavedResults:
-    """Return `results.json`. Raises `BadRecord`."""
+    """Return `results.json`, with a legacy workload name in its command upgraded. Raises `BadRecord`."""
     results = untrusted_files.load(directory / RESULTS, SavedResults)
     command = upgrade_text(results.command)
     if command == results.command or _read_test_as_saved(directory).system:
@@ -214,7 +214,7 @@ def load_results(directory: Path) -> SavedResults:
 
 
 def read_test(directory: Path) -> SavedTest:
-    """Return `test.json`; an empty one if it is absent or invalid."""
+    """Return `test.json`, with a legacy workload name upgraded; an empty test if it is absent or invalid."""
     test = _read_test_as_saved(directory)
     return (
         msgspec.structs.replace(test, workload=CURRENT_WORKLOAD)

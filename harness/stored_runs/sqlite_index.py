@@ -196,7 +196,10 @@ class Catalogue:
         self._connection.close()
 
     def rebuild(self, error: sqlite3.DatabaseError) -> None:
-        """Recover from `error` by reading all runs again. Re-raises `error` if the catalogue was already rebuilt."""
+        """Recover from `error` by reading all runs again: into a new file if it was corrupt, else into memory.
+
+        Memory is also used if the file cannot be replaced. Re-raises `error` if the catalogue was already rebuilt.
+        """
         if self._path is None:
             raise error
         self._connection.close()
@@ -274,7 +277,10 @@ class Catalogue:
 
     @_rebuild_if_broken
     def refresh(self, progress: Callable[[int], None] = lambda count: None) -> None:
-        """Update the catalogue from the directories. `progress` is called with the number of runs read so far."""
+        """Update the catalogue from the directories. `progress` is called with the number of runs read so far.
+
+        New runs are added and deleted ones removed. Of the runs already indexed, only incomplete ones are read again.
+        """
         runs_read, folders = 0, sorted(_list_folders(self.store))
         recorded_mtimes = dict(self._connection.execute("SELECT folder, modified_ns FROM folders"))
         for folder in folders:
@@ -387,6 +393,7 @@ def _delete_database(path: Path) -> None:
 
 
 def _connect(path: Path | str) -> sqlite3.Connection:
+    """Open a catalogue, creating or recreating its tables if necessary. Raises as `_initialize_schema` does."""
     connection = sqlite3.connect(path, timeout=_BUSY_TIMEOUT_S)
     try:
         _initialize_schema(connection, path)

@@ -21,7 +21,8 @@ def assert_linearizable(
 
     The message shows a minimal counterexample, and why its marked operation cannot be linearized. The assertion also
     fails if the verdict is unknown: if `seconds` did not suffice, or if no operation completed, since an empty
-    recording must not make a test pass. Raises HistoryError and ModelError for malformed input.
+    recording must not make a test pass. Raises HistoryError and ModelError for malformed input. The AssertionError
+    holds the violation in `splitbrain_violation`.
     """
     __tracebackhide__ = True
     result = check(history, model, budget=Budget(seconds=seconds))

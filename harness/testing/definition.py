@@ -23,7 +23,7 @@ def define_case(
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
     **overrides: object,
 ) -> Test:
-    """Return the test that `splitbrain run` would define with these options.
+    """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
 
     A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. With `operations`, clients perform only
     those. Raises `UsageError`, which lists every problem.

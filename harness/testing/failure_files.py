@@ -14,7 +14,10 @@ from splitbrain.harness.testing.history_recorder import Recorder
 
 
 def save_failure_files(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[str]:
-    """Write the files to `directory`, and yield the lines that describe them in pytest's report."""
+    """Write the history, and a drawing of any violation in `error`, and yield their lines for pytest's report.
+
+    A history that cannot be saved is reported in a line too.
+    """
     history, drawing = directory / "history.jsonl", directory / "violation.svg"
     try:
         directory.mkdir(parents=True, exist_ok=True)

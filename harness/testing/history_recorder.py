@@ -109,7 +109,7 @@ class Recorder:
         return "fail" if f in self._reads or isinstance(error, self._definite) else "info"
 
     def begin(self, f: str, value: object, key: Key) -> Event:
-        """Record an invocation on a free process, and return it."""
+        """Record an invocation on a free process, and return it. Raises RuntimeError in a forked child."""
         if os.getpid() != self._pid:
             raise RuntimeError("a Recorder records one process: make all calls from the one that created it")
         with self._lock:
@@ -118,7 +118,10 @@ class Recorder:
             return self._append("invoke", process, f, _snapshot_value(value), key)
 
     def end(self, invocation: Event, type_: EventType, **reply: Any) -> None:  # noqa: ANN401 - fields of an event
-        """Record the completion of an invocation."""
+        """Record the completion of an invocation, and free its process unless the type is "info".
+
+        `reply` has further fields of the event. Its `value` defaults to that of the invocation.
+        """
         with self._lock:
             value = reply.pop("value", invocation.value)
             self._append(type_, invocation.process, invocation.f, value, invocation.key, **reply)
@@ -161,6 +164,7 @@ class RecordedCall:
         return self
 
     def __exit__(self, _: type[BaseException] | None, error: BaseException | None, __: TracebackType | None) -> None:
+        """Record the exception or the result. A read without a result ends as "info", and raises HistoryError."""
         if error is not None:
             text = one_line(f"{type(error).__name__}: {error}")
             self._recorder.end(self._invocation, self._recorder.outcome_of(self._f, error), error=text)
@@ -222,7 +226,11 @@ def _bind_arguments(parameters: Signature, args: Sequence[object], kwargs: Mappi
 
 
 def _wrap_function(recorder: Recorder, function: Callable[..., Any], f: str) -> Callable[..., Any]:
-    """Wrap the function so that each call is recorded as an operation named `f`."""
+    """Wrap the function so that each call is recorded as an operation named `f`.
+
+    `self` and `cls` are not recorded. If the function returns an awaitable or is a generator, the operation ends when
+    that does.
+    """
     parameters = _get_signature(function)
 
     def call(*args: Any, **kwargs: Any) -> RecordedCall:  # noqa: ANN401

@@ -182,7 +182,10 @@ class _HistoryBuilder:
     operations: list[Operation] = field(default_factory=list)
 
     def build(self, steps: Sequence[_Step]) -> list[Operation]:
-        """Return all operations, by call time. Times are the numbers of the steps."""
+        """Return all operations, by call time. Times are the numbers of the steps.
+
+        Calls that are still pending never return. If no operation returned, a final read is added.
+        """
         for time, step in enumerate(steps):
             call = self.pending.get(step.process)
             if call is None:

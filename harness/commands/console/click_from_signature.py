@@ -42,7 +42,10 @@ class Argument(NamedTuple):
 
 
 def build_command(function: Callable[..., None], name: str, summary: str) -> click.Command:
-    """Return the command that calls the function; its help is the function's docstring."""
+    """Return the command that calls the function; its help is the function's docstring.
+
+    Ctrl-C in the function is raised as `click.Abort`, and `EOFError` as `RuntimeError`.
+    """
 
     def call(**values: Any) -> None:  # noqa: ANN401 - they are the function's
         try:

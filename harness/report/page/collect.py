@@ -137,6 +137,10 @@ def find_history_file(path: Path) -> Path | None:
 
 
 def _build_run_report(directory: Path, signature: Signature | None) -> Report:
+    """Return the report on a run directory, also if the run is unfinished or pruned.
+
+    The history is checked here if the run has no results, or if they lack the counterexample.
+    """
     results, test = read_results(directory) or _load_results_from_row(directory), read_test(directory)
     results = results and results.with_failure_first(signature)
     is_pruned = results is not None and not (directory / HISTORY).exists()
@@ -189,7 +193,10 @@ def _load_results_from_row(directory: Path) -> SavedResults | None:
 
 
 def _build_file_report(path: Path, options: CheckOptions) -> Report:
-    """Load a history file, check it for at most `_CHECK_LIMIT_S`, and return the report on it."""
+    """Load a history file, check it for at most `_CHECK_LIMIT_S`, and return the report on it.
+
+    With a violation in a queue, drains are shown as separate dequeues.
+    """
     if options.model != AUTO:
         models.get(options.model)
     reading = formats.load(path, options.conventions)
@@ -330,7 +337,7 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
 def _read_node_timelines(
     directory: Path, results: SavedResults | None, faults: Sequence[FaultPeriod]
 ) -> list[NodeTimeline]:
-    """Return the nodes that have traces."""
+    """Return the timelines of the nodes whose traces can be related to the run's clock, with their clock faults."""
     origin = results.origin if results else None
     traces = node_files(directory, "trace.jsonl")
     clocks = {path.parent.name: _find_clock_errors(path.parent.name, faults) for path in traces}
@@ -388,7 +395,10 @@ def _render_evidence(
     history: History,
     data: PageData,
 ) -> str:
-    """Render the section that explains the verdict: the counterexample, or else the first check with that verdict."""
+    """Render the section that explains the verdict: the counterexample, or else the first check with that verdict.
+
+    Without a counterexample, it is empty for a valid run and for one without results.
+    """
     if example is not None and data.window is not None:
         return render_counterexample(
             example, failure_context.describe_period(data.window, data.faults, data.nodes, results)

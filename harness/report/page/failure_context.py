@@ -76,6 +76,7 @@ def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
 
 
 def _render_faults(faults: Sequence[FaultPeriod], with_times: bool = False) -> str:
+    """Render the first `_MAX_FAULTS_SHOWN` faults and the number of the others as HTML, or `none`."""
     listed = []
     for fault in faults[:_MAX_FAULTS_SHOWN]:
         times = f" ({_format_seconds(fault.begin_ms)} to {_format_seconds(fault.end_ms)})" if with_times else ""

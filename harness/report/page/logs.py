@@ -29,7 +29,10 @@ _decode = msgspec.json.Decoder(_LogLine).decode
 
 
 def read_log_excerpts(directory: Path, origin: Origin | None, period: CounterexamplePeriod | None) -> list[LogExcerpt]:
-    """Return an excerpt from each node's log. Nodes without one, such as simulated nodes, are left out."""
+    """Return an excerpt from each node's log. Nodes without one, such as simulated nodes, are left out.
+
+    It covers `period` if the log has timed lines there, and is otherwise the end of the log.
+    """
     excerpts = []
     for path in node_files(directory, "node.log"):
         lines = _read_lines_around(path, origin, period) if origin and period else []
@@ -41,7 +44,7 @@ def read_log_excerpts(directory: Path, origin: Origin | None, period: Counterexa
 
 
 def _read_lines_around(path: Path, origin: Origin, period: CounterexamplePeriod) -> list[str]:
-    """Return the log lines within `_MARGIN_MS` of the period, each prefixed with its time in the run."""
+    """Return up to `_MAX_LINES` log lines within `_MARGIN_MS` of the period, prefixed with their run times."""
     begin_ms, end_ms = period.begin_ms - _MARGIN_MS, (period.end_ms or period.begin_ms) + _MARGIN_MS
     timed = ((_parse_time_ms(line, origin), line) for line in _read_lines(path))
     selected = (f"{ms:10.1f} ms  {line}" for ms, line in timed if ms is not None and begin_ms <= ms <= end_ms)

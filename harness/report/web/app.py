@@ -139,6 +139,7 @@ class Server:
             )
 
     def _serve_file(self, name: str) -> Response:
+        """Stream a file of the store in a sandbox. HTML is served as plain text. Responds with 404 if unreadable."""
         file = open_file(self.store, name)
         if file is None:
             raise HTTPException(404, "it cannot be read")

@@ -60,6 +60,7 @@ def build_campaigns_context(index: StoreIndex) -> dict[str, object]:
 
 
 def _parse_filter(filters: Mapping[str, str]) -> Filter:
+    """Convert the form's fields to a `Filter`. Raises `UsageError` for an unknown verdict or a malformed time."""
     now = time.time()
     verdict = filters.get("verdict")
     if verdict is not None and verdict not in _VERDICTS:

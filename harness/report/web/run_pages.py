@@ -42,7 +42,7 @@ class RunPageRenderer:
 
 
 def is_live(directory: Path) -> bool:
-    """Return whether a run or campaign is still in progress, judging by its files."""
+    """Return whether a run or campaign is still in progress: it has no results, and was written to recently."""
     if any((directory / name).exists() for name in (RESULTS, SUMMARY)):
         return False
     files = [file for file in (directory, directory / HISTORY) if file.exists()]
@@ -50,7 +50,10 @@ def is_live(directory: Path) -> bool:
 
 
 async def _render_in_subprocess(run: Path) -> str:
-    """Return the run's HTML page, rendered by `splitbrain report` in a subprocess with a timeout."""
+    """Return the run's HTML page, rendered by `splitbrain report` in a subprocess with a timeout.
+
+    Raises `EnvironmentFailure` on timeout, and `UsageError` if the command fails.
+    """
     command = (sys.executable, "-P", "-m", "splitbrain", "report", str(run), "--output", "-")
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)

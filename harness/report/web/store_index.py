@@ -39,6 +39,7 @@ class StoreIndex:
     """A private copy of a store's catalogue. Thread-safe. Leaving the context manager deletes the copy."""
 
     def __init__(self, store: Path, say: Callable[[str], None]) -> None:
+        """Copy the store's catalogue. If that fails, this is reported, and the index is built from the runs."""
         self.store = store.resolve()
         self._notify = say
         self._directory = TemporaryDirectory(prefix="splitbrain-serve-", ignore_cleanup_errors=True)
@@ -64,7 +65,7 @@ class StoreIndex:
         self._directory.cleanup()
 
     def find(self, row_filter: Filter, limit: int, skip: int) -> QueryResult:
-        """Return the runs from `skip` on, the newest first."""
+        """Return up to `limit` runs from `skip` on, the newest first. Starts a refresh if one is due."""
         is_refreshing = not self._refresh()
 
         def run_query() -> QueryResult:
@@ -76,7 +77,7 @@ class StoreIndex:
         return run_query() if is_refreshing else self._run_queries.get((row_filter, limit, skip), run_query)
 
     def campaigns(self) -> list[CampaignCounts]:
-        """Return all campaigns, the newest first."""
+        """Return all campaigns, the newest first. Starts a refresh if one is due, and may miss some meanwhile."""
         is_refreshing = not self._refresh()
 
         def run_query() -> list[CampaignCounts]:
