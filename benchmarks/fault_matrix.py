@@ -27,7 +27,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from splitbrain.harness.environments import ENVIRONMENTS, unshare
+from splitbrain.harness.environments import ENVIRONMENTS, reexec_in_namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.controller import FaultController
@@ -37,7 +37,7 @@ from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault, select_possible_faults
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.test import Test, node_names
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
@@ -189,7 +189,7 @@ def measured_elsewhere(environment: str, arguments: Sequence[str]) -> list[Measu
     with tempfile.TemporaryDirectory() as directory:
         rows = Path(directory) / "rows.json"
         again = [sys.executable, "-P", __file__, *arguments, "--env", environment, "--rows", str(rows)]
-        enter = unshare.reexecute if environment == "local" else subprocess.call
+        enter = reexec_in_namespace.reexecute if environment == "local" else subprocess.call
         code = enter(again)
         if code != 0:
             sys.exit(f"{environment}: the measurement ended with {code}")

@@ -19,7 +19,7 @@ from functools import cache
 import pytest
 from hypothesis import HealthCheck, settings
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
@@ -120,7 +120,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 
 def _belongs_inside(item: pytest.Item) -> bool:
-    return item.get_closest_marker("local") is not None and not unshare.is_inside()
+    return item.get_closest_marker("local") is not None and not reexec_in_namespace.is_inside()
 
 
 def _run_inside(item: pytest.Item) -> list[pytest.TestReport]:

@@ -53,12 +53,12 @@ PURE = [
             "compare",
             "flaky",
             "failure_groups",
-            "first_bad_version",
+            "failure_versions",
         )
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
-    *(AGENT / f"{name}.py" for name in ("netem_model", "iptables_rules")),
+    *(AGENT / f"{name}.py" for name in ("packet_scheduler", "iptables_rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
@@ -247,7 +247,7 @@ def test_one_run_knows_nothing_of_campaigns(module):
 @pytest.mark.parametrize("pure", ["generator", "generator.interpreter", "nemesis.grudges", "nemesis.targets"])
 def test_what_decides_who_acts_when_knows_no_environment(pure):
     needed = nx.descendants(module_graph(), f"splitbrain.harness.{pure}")
-    real = {"docker", "local", "ssh", "unshare", "asyncio_runtime", "sim"}
+    real = {"docker", "local", "ssh", "reexec_in_namespace", "asyncio_runtime", "sim"}
     assert not [module for module in needed if set(module.split(".")) & real]
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from support import ROOT
 
 NO_ENGINE = {"DOCKER_HOST": "unix:///nowhere/docker.sock"}
@@ -46,15 +46,15 @@ def test_without_a_required_engine_container_tests_fail() -> None:
 LOCAL_TEST = """
 import os
 import pytest
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 
 def test_before():
-    assert not unshare.is_inside()
+    assert not reexec_in_namespace.is_inside()
 
 @pytest.mark.local
 @pytest.mark.parametrize("what", ["fail", "skip", "die", "pass"])
 def test_inside(what):
-    assert unshare.is_inside()
+    assert reexec_in_namespace.is_inside()
     if what == "skip":
         pytest.skip("for a good reason")
     if what == "die":
@@ -62,12 +62,15 @@ def test_inside(what):
     assert what == "pass"
 
 def test_after():
-    assert not unshare.is_inside()
+    assert not reexec_in_namespace.is_inside()
 """
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(unshare.why_unavailable() is not None or unshare.is_inside(), reason="no namespace can be had here")
+@pytest.mark.skipif(
+    reexec_in_namespace.why_unavailable() is not None or reexec_in_namespace.is_inside(),
+    reason="no namespace can be had here",
+)
 def test_results_from_inside_the_namespace_are_reported_outside(tmp_path: Path) -> None:
     shutil.copy(ROOT / "tests" / "conftest.py", tmp_path)
     shutil.copytree(ROOT / "tests" / "support", tmp_path / "support")

@@ -1,35 +1,9 @@
-"""Helpers that the models of sets, queues and stacks share, and an index of removals that locks also use."""
+"""Helpers that the models of sets, queues and stacks share."""
 
-from bisect import bisect_right
-from collections.abc import Callable, Iterable, Sequence
-from itertools import accumulate
-from typing import NamedTuple
+from collections.abc import Callable, Iterable
 
-from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import Predicate, State
-
-
-class RemovalIndex(NamedTuple):
-    """An index over the removes of one set element, or the releases of one lock owner.
-
-    `returns` holds their return ranks in ascending order. `calls[i]` is the earliest call rank among the operations
-    from position i on.
-    """
-
-    returns: Sequence[int] = ()
-    calls: Sequence[int] = (NEVER,)
-
-    @classmethod
-    def of(cls, operations: Iterable[Operation]) -> "RemovalIndex":
-        """Build the index over these removes or releases. O(n log n)."""
-        latest_first = sorted(operations, key=lambda op: op.return_rank, reverse=True)
-        calls = [*accumulate((op.call_rank for op in latest_first), min, initial=NEVER)]
-        return cls([op.return_rank for op in reversed(latest_first)], calls[::-1])
-
-    def first_call_after(self, operation: Operation) -> int:
-        """Return the earliest call of a removal that can be linearized after `operation`, or NEVER. O(log n)."""
-        return self.calls[bisect_right(self.returns, operation.call_rank)]
-
 
 INSERTIONS = frozenset({"enqueue", "push", "add"})
 RETRIEVALS = frozenset({"dequeue", "pop", "read"})

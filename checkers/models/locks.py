@@ -16,8 +16,8 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.collection_helpers import RemovalIndex
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
+from splitbrain.checkers.models.removal_index import RemovalIndex
 
 OPERATIONS = frozenset({"acquire", "release"})
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple
 
-from .netlink import DUMP, encode_message, parse_attributes, receive_dump
+from .netlink_messages import DUMP, encode_message, parse_attributes, receive_dump
 
 _RTM_GETADDR = 22
 _IFADDRMSG = struct.Struct("=4xI")  # struct ifaddrmsg; at its end the index of the device

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from .netlink import (
+from .netlink_messages import (
     NLM_F_REQUEST,
     NLMSGHDR,
     REPLY_TIMEOUT_S,

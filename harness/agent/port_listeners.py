@@ -13,7 +13,7 @@ from itertools import takewhile
 from pathlib import Path
 
 from .measurement_types import Listener
-from .netlink import DUMP, encode_message, receive_dump
+from .netlink_messages import DUMP, encode_message, receive_dump
 from .procfs import ProcessState, all_pids, read_process_state
 
 _NETLINK_SOCK_DIAG = 4

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from . import disk_space, faketime
-from .fault_processes import PERIOD_S, resident_kilobytes
+from .fault_daemons import PERIOD_S, resident_kilobytes
 from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe
@@ -35,8 +35,8 @@ from .measurement_types import (
     QueueCounts,
     Slowdown,
 )
-from .netem_model import Traffic
 from .node_supervisor import read_log, shorten_log
+from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .port_listeners import Port
 from .procfs import read_process_state
@@ -153,8 +153,8 @@ class Agent:
             self._start_background(self._memory_process, "memory", str(megabytes), str(baseline_file))
 
     def _start_background(self, process: Process, *arguments: str) -> None:
-        """Run the `fault_processes` module with these arguments as `process`, logging to agent.log."""
-        command = [sys.executable, "-P", "-m", "splitbrain.harness.agent.fault_processes", *arguments]
+        """Run the `fault_daemons` module with these arguments as `process`, logging to agent.log."""
+        command = [sys.executable, "-P", "-m", "splitbrain.harness.agent.fault_daemons", *arguments]
         process.start(command, self._directory, self._directory / "agent.log", {})
 
     # -- packets

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN, CampaignDirectory
 from splitbrain.harness.campaign.load_plan import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan import Gate

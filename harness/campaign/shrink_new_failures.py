@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.campaign import delete_generated_files
-from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
 from splitbrain.harness.campaign.failure_groups import FailureGroup, group_failures
 from splitbrain.harness.campaign.forked_processes import ChildProcesses

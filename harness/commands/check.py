@@ -389,7 +389,7 @@ def _build_file_result(
 
 def _classify_unfinished(result: Result, model: models.Model, meter: Meter) -> Iterator[UnfinishedOperation]:
     """Yield whether each indeterminate operation of a valid result took effect, as far as the budget allows."""
-    from splitbrain.checkers.linearizability.indeterminate_effects import unfinished
+    from splitbrain.checkers.linearizability.explain_indeterminate import unfinished
 
     for op, fate in unfinished(result, model, meter):
         yield UnfinishedOperation(str(op), fate, op.line)

@@ -15,7 +15,7 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
-    from splitbrain.harness.campaign.audit import Audit
+    from splitbrain.harness.campaign.audit_completeness import Audit
 
 
 def compare_command(
@@ -28,7 +28,7 @@ def compare_command(
 
     Exits with 1 if there is a new failure, 2 if either campaign is missing runs or has not finished.
     """
-    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.audit_completeness import audit_campaign
     from splitbrain.harness.campaign.compare import compare_campaigns
     from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.report.markdown import render_comparison

@@ -22,7 +22,7 @@ from splitbrain.harness.report.regression_test_source import (
     render_simulated_test,
     render_transactions_test,
 )
-from splitbrain.harness.run.build_replay_test import with_code
+from splitbrain.harness.run.confirm_recorded_options import with_code
 from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validate_test

@@ -21,13 +21,8 @@ from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, en
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.build_replay_test import (
-    build_replay_test,
-    is_exact_replay,
-    with_code,
-    with_hosts,
-    with_sensitive_settings,
-)
+from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
+from splitbrain.harness.run.confirm_recorded_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.diff import Difference, first_difference, have_same_history
 from splitbrain.harness.run.failure_artefact import Artefact, OtherVersion, first_signature, read_artefact
 from splitbrain.harness.run.judge import Results

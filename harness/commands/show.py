@@ -38,7 +38,7 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     not ended or has no report.
     """
     from splitbrain.harness import untrusted_files
-    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.audit_completeness import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.escape import lines, short

@@ -22,7 +22,7 @@ from msgspec.structs import asdict, replace
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit
-from splitbrain.harness.agent.netem_model import Traffic
+from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments import clock_option
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all

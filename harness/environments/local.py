@@ -1,4 +1,4 @@
-"""The `local` environment: nodes are processes of this machine, in a private namespace (`unshare.reexecute`).
+"""The `local` environment: nodes are processes of this machine, in a private namespace (`reexec_in_namespace`).
 
 Each node, with its agent, has a network namespace of its own in there (`node_network_namespaces`), so it can run any
 program.
@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import ClassVar
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
@@ -58,12 +58,14 @@ class LocalEnvironment(AgentEnvironment):
 
     @classmethod
     def why_unavailable(cls) -> str | None:
-        return unshare.why_unavailable()
+        return reexec_in_namespace.why_unavailable()
 
     async def setup(self) -> None:
         """See `Machines.setup`. Raises `UsageError` outside the private namespace, or if the program is missing."""
-        if not unshare.is_inside():
-            raise UsageError("the local environment only works in its own namespace: start it with unshare.reexecute")
+        if not reexec_in_namespace.is_inside():
+            raise UsageError(
+                "the local environment only works in its own namespace: start it with reexec_in_namespace.reexecute"
+            )
         await self.reclaim_unrecorded(self.say)
         self._networks = await self._create_networks()
         root = self._prepare_root()

@@ -1,4 +1,4 @@
-"""A network namespace for each node, inside the private one of `unshare.reexecute`, all joined by a bridge.
+"""A network namespace for each node, inside the private one of `reexec_in_namespace.reexecute`, all joined by a bridge.
 
     harness 10.0.0.1 ── bridge ─┬─ veth ── eth0 10.0.1.1  n1
                                 └─ veth ── eth0 10.0.1.2  n2
@@ -17,7 +17,7 @@ import struct
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 
-from splitbrain.harness.agent.netlink import encode_attribute, encode_message, parse_error_code
+from splitbrain.harness.agent.netlink_messages import encode_attribute, encode_message, parse_error_code
 
 _SUBNET = IPv4Network("10.0.0.0/16")
 _HARNESS_ADDRESS = _SUBNET[1]

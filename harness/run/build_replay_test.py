@@ -1,4 +1,4 @@
-"""Build the test for a replay, from the recorded test and the options that only the user may supply.
+"""Build the test for a replay from the recorded one.
 
 The simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes is never the
 same twice, so there the recorded fault schedule is injected again, as many times as requested.
@@ -8,19 +8,10 @@ same twice, so there the recorded fault schedule is injected again, as many time
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Mapping
-
 import msgspec
 
-from splitbrain.harness import options
-from splitbrain.harness.environments import AUTO
-from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags
 from splitbrain.harness.run.failure_artefact import Artefact
 from splitbrain.harness.test import Test, with_schedule
 from splitbrain.harness.version import VERSION
@@ -49,39 +40,3 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
         defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
         test = msgspec.structs.replace(test, environment=environment, **defaults)
     return with_schedule(test, schedule)
-
-
-def with_code(test: Test, system: str | None = None, workload: str | None = None) -> Test:
-    """Return the test with its system and workload replaced by those given.
-
-    Raises `UsageError` if the recorded test names code outside the installed packages that is not replaced. Records are
-    untrusted, so such code runs only if the user names it.
-    """
-    if missing := user_code_flags("" if system else test.system, "" if workload else test.workload):
-        raise UsageError(f"the recorded test runs custom code; if you trust that, add {' '.join(missing)}")
-    return msgspec.structs.replace(test, system=system or test.system, workload=workload or test.workload)
-
-
-def with_hosts(test: Test, env: str | None, hosts: str | None) -> Test:
-    """Return the test with these hosts, if its environment uses existing machines.
-
-    Raises `UsageError` if `hosts` is None. Records are untrusted, and faults would hit the machines that they name.
-    """
-    if (env or test.environment) not in EXISTING_HOST_ENVIRONMENTS:
-        return test
-    if hosts is None:
-        recorded_hosts = shell(test.hosts or "FILE")
-        raise UsageError(
-            f"the recorded test injects faults into existing machines; if they are yours, add --hosts {recorded_hosts}"
-        )
-    return msgspec.structs.replace(test, hosts=hosts)
-
-
-def with_sensitive_settings(test: Test, env: str | None, values: Mapping[str, object]) -> Test:
-    """Return the test with the user's `SENSITIVE_SETTINGS`. Raises `UsageError` if a recorded one is missing."""
-    settings = {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
-    recorded = sensitive_settings(test) if env in (None, AUTO, test.environment) else {}
-    if missing := {name: value for name, value in recorded.items() if name not in settings}:
-        flags = shlex.join(options.to_arguments(missing))
-        raise UsageError(f"the recorded test has security-sensitive settings; if you trust them, add {flags}")
-    return msgspec.structs.replace(test, **settings)

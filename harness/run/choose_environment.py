@@ -66,7 +66,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
     disk_megabytes = None if Capability.DISK in system.lacks else test.disk_megabytes
     if test.environment == "docker":
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
-        from splitbrain.harness.environments.docker.pod_environment import PodEnvironment
+        from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
 
         return (PodEnvironment if system.image else DockerEnvironment)(
             test.nodes,

@@ -15,15 +15,9 @@ from splitbrain.harness.nemesis.record import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
-from splitbrain.harness.run.cluster_checks import (
-    Findings,
-    add_lease_caveat,
-    check_exits,
-    check_nemesis,
-    check_raft_invariants,
-    check_recovery,
-    check_stats,
-)
+from splitbrain.harness.run.cluster_checks import add_lease_caveat, check_exits, check_raft_invariants, check_recovery
+from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
+from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import find_unexplained_exits
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings

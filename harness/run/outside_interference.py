@@ -8,7 +8,7 @@ from __future__ import annotations
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.cluster_health import MUST_STAY_IN_FOREGROUND
+from splitbrain.harness.systems.form_and_observe_cluster import MUST_STAY_IN_FOREGROUND
 
 _POLL_S = 1.0
 

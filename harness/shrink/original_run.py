@@ -13,7 +13,8 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.options import RANDOM_TUNING
-from splitbrain.harness.run.build_replay_test import build_replay_test, with_code
+from splitbrain.harness.run.build_replay_test import build_replay_test
+from splitbrain.harness.run.confirm_recorded_options import with_code
 from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns

@@ -1,6 +1,7 @@
 """The smoke test behind `splitbrain try`: can an adapter start its nodes, talk to them, and have faults reach them?
 
     shared_cluster       the small cluster and the clients that the steps share
+    step_exceptions      how a step fails or is skipped
     client_steps         the steps that call client methods
     node_steps           the steps that start, kill and pause nodes
     data_directory_step  the step that checks where nodes write

@@ -14,16 +14,9 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.cluster_checks import count_overlaps
-from splitbrain.harness.smoke_test.shared_cluster import (
-    CALL_TIMEOUT_S,
-    Fixture,
-    NotApplicable,
-    StepFailed,
-    StepSkipped,
-    short_repr,
-    without_version,
-)
+from splitbrain.harness.run.coverage_checks import count_overlaps
+from splitbrain.harness.smoke_test.shared_cluster import CALL_TIMEOUT_S, Fixture, short_repr, without_version
+from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
 from splitbrain.harness.systems.user_client_wrapper import UserClient

@@ -16,7 +16,8 @@ from pathlib import Path
 from splitbrain.harness.agent.measurement_types import PortUse
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.smoke_test.shared_cluster import Fixture, NotApplicable, StepFailed
+from splitbrain.harness.smoke_test.shared_cluster import Fixture
+from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed
 
 _NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
 """Directories that nodes may write to, since they do not hold data."""

@@ -8,10 +8,11 @@ from typing import TypeVar
 from splitbrain.harness.agent.measurement_types import Listener, PortUse
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.smoke_test.shared_cluster import Fixture, StepFailed, StepSkipped, short_repr, without_version
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, short_repr, without_version
+from splitbrain.harness.smoke_test.step_exceptions import StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
-from splitbrain.harness.systems.cluster_health import MUST_STAY_IN_FOREGROUND, FormError
+from splitbrain.harness.systems.form_and_observe_cluster import MUST_STAY_IN_FOREGROUND, FormError
 
 T = TypeVar("T")
 

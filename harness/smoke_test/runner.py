@@ -19,7 +19,8 @@ from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.runner import Session
 from splitbrain.harness.smoke_test import client_steps, data_directory_step, node_steps
-from splitbrain.harness.smoke_test.shared_cluster import Fixture, NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.smoke_test.shared_cluster import Fixture
+from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.abort_on_adapter_bug import BrokenClients
 from splitbrain.harness.systems.base import System

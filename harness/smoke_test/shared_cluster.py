@@ -1,4 +1,4 @@
-"""The cluster and clients that the smoke test's steps share, and the exceptions by which a step ends."""
+"""The cluster and clients that the smoke test's steps share."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.smoke_test.step_exceptions import StepFailed
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult, is_timeout
 from splitbrain.harness.test import Test
 
@@ -19,18 +20,6 @@ CALL_TIMEOUT_S = 3.0
 
 _FIRST_KEY = 1_000_000
 """Lower keys are reserved for the `compete` step."""
-
-
-class StepFailed(Exception):  # noqa: N818 - a finding
-    """The adapter has a problem. The message describes it and says how to fix it."""
-
-
-class StepSkipped(Exception):  # noqa: N818 - a finding
-    """The step could not be run, or was inconclusive."""
-
-
-class NotApplicable(Exception):  # noqa: N818 - a finding
-    """The step tests an optional feature that the adapter does not use."""
 
 
 class Fixture:

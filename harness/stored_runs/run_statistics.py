@@ -11,7 +11,7 @@ import msgspec
 from splitbrain.checkers.client_metrics import FaultPeriod, Statistics, statistics
 from splitbrain.checkers.history import Event
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.stored_runs.partition_coverage import find_leader_sides
+from splitbrain.harness.stored_runs.partition_leader_sides import find_leader_sides
 from splitbrain.harness.stored_runs.saved_run import SavedResults, read_events, read_results, read_test
 
 

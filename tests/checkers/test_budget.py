@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.indeterminate_effects import unfinished
+from splitbrain.checkers.linearizability.explain_indeterminate import unfinished
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep
 

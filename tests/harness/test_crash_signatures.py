@@ -7,12 +7,12 @@ import pytest
 from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.failure_signature import all_signatures, legacy_signature
-from splitbrain.harness.run.cluster_checks import Findings
+from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.judge import judge
+from splitbrain.harness.run.liveness_violations import crash_violation
 from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.run.violation import crash_violation
 from splitbrain.harness.systems.base import NodeStatus, System
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.testing.definition import define_case
 
 ABORTED = -6

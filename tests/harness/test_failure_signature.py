@@ -18,13 +18,13 @@ from splitbrain.harness.failure_signature import Identity, Signature, legacy_sig
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.run.violation import (
+from splitbrain.harness.run.liveness_violations import (
     crash_violation,
     lasting_fault_violation,
     unhealthy_violation,
     unserved_violation,
 )
+from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.systems.base import Problem
 
 

@@ -19,7 +19,8 @@ from pathlib import Path
 import pytest
 
 _REEXECUTE = (
-    "import sys; from splitbrain.harness.environments import unshare; sys.exit(unshare.reexecute(sys.argv[1:]))"
+    "import sys; from splitbrain.harness.environments.reexec_in_namespace import reexecute\n"
+    "sys.exit(reexecute(sys.argv[1:]))"
 )
 _END_S = 30.0
 

@@ -27,9 +27,9 @@ from random import Random
 from typing import TypedDict
 
 from agent.iptables_rules import loss_rules, queue_rules
-from agent.netem_model import Traffic
 from agent.nfqueue import PacketQueue
 from agent.nfqueue_socket import QueueSocket
+from agent.packet_scheduler import Traffic
 
 PORT = 7777
 CHAIN = "SB-wire"

@@ -23,7 +23,7 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
 )
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft, RaftClient
 from support.environment_setup import NODES, Ground
 

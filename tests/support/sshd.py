@@ -27,7 +27,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
@@ -179,11 +179,13 @@ def no_namespaces() -> str | None:
     """Return in one line why machines in namespaces are not possible; None if they are."""
     if _SERVER is None:
         return "sshd is not installed: install the package openssh-server"
-    if (reason := unshare.why_unavailable()) is not None:
+    if (reason := reexec_in_namespace.why_unavailable()) is not None:
         return reason
     stages = ("unshare", "--mount", "unshare", "--user", f"--map-user={_UID}", f"--map-group={_UID}", "--net")
     probe = [*stages, "--keep-caps", "unshare", "--pid", "--fork", "--mount", "--mount-proc", "true"]
-    outside = () if unshare.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
+    outside = (
+        () if reexec_in_namespace.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
+    )
     try:
         subprocess.run([*outside, *probe], check=True, capture_output=True, text=True, timeout=DEADLINE_S)
     except subprocess.CalledProcessError as error:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness import cli
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import FaultActions
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
@@ -65,8 +65,8 @@ def make_stopping(injection: type[Injection]) -> None:
 
 
 def main() -> None:
-    if "local" in sys.argv and not unshare.is_inside():
-        sys.exit(unshare.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
+    if "local" in sys.argv and not reexec_in_namespace.is_inside():
+        sys.exit(reexec_in_namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
     runner.FileUndoLog = StoppingLedger
     for injection in Injection.__subclasses__():
         make_stopping(injection)

@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.targets import ClusterView, Trigger
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.cluster_health import ClusterObservation
+from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 MS = 1_000_000
 FIVE = ("n1", "n2", "n3", "n4", "n5")

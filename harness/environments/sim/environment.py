@@ -10,7 +10,7 @@ from random import Random
 from typing import ClassVar
 
 from splitbrain.harness.agent.measurement_types import DiskCounts, ProcessExit, Slowdown
-from splitbrain.harness.agent.netem_model import Traffic
+from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
     Capability,
@@ -26,7 +26,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.cluster_members import Members, next_member_name
 from splitbrain.harness.environments.run_digest import Digest
-from splitbrain.harness.environments.sim.admin_client import AdminConnections
+from splitbrain.harness.environments.sim.direct_connections import AdminConnections
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile

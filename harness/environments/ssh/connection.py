@@ -22,8 +22,9 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
-from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client, resolve_endpoint
+from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
+from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
     --hosts n1=admin@10.0.0.1,n2=admin@10.0.0.2:2222    or a file with one of these per line; # starts a comment
     n1=admin@gateway.example:2201/10.0.0.1              ssh connects to the gateway, other nodes to 10.0.0.1
 
-See `authentication` for the defaults from ~/.ssh/config.
+See `resolve_endpoint` for the defaults from ~/.ssh/config.
 """
 
 from __future__ import annotations

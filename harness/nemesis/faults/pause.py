@@ -6,8 +6,9 @@ from random import Random
 
 from splitbrain.harness.agent.measurement_types import PortUse
 from splitbrain.harness.environments.base import Capability, FaultActions
+from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import OutageFault
-from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 

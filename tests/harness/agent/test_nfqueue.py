@@ -12,9 +12,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from splitbrain.harness.agent.iptables_rules import queue_rules
-from splitbrain.harness.agent.netem_model import PacketSchedule, Scheduler, Traffic
 from splitbrain.harness.agent.nfqueue import PacketQueue
 from splitbrain.harness.agent.nfqueue_socket import QueueSocket
+from splitbrain.harness.agent.packet_scheduler import PacketSchedule, Scheduler, Traffic
 from support.waiting import eventually
 
 pytestmark = pytest.mark.local

@@ -5,7 +5,7 @@ The queue's decisions are seeded. With any other seed, a correct fraction would 
 than once in a million runs (binomial, normal approximation: n >= 2400 (1 - p) / p).
 
 A busy machine adds any amount to a delay, but never takes from it. So delays are judged by the quickest packets; their
-distribution is tested without a clock in test_netem_model.py.
+distribution is tested without a clock in test_packet_scheduler.py.
 """
 
 from __future__ import annotations

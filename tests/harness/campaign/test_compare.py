@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.first_bad_version import find_failure_versions
+from splitbrain.harness.campaign.failure_versions import find_failure_versions
 from splitbrain.harness.campaign.flaky import count_flaky
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell

@@ -6,7 +6,7 @@ from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.nemesis.record import Begun, Ended
-from splitbrain.harness.run.cluster_checks import Findings
+from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.testing.definition import define_case

@@ -15,9 +15,9 @@ from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.report.run_text import render, verdict_line
-from splitbrain.harness.run.cluster_checks import Findings
+from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.judge import count_operations, judge
-from splitbrain.harness.run.violation import unhealthy_violation
+from splitbrain.harness.run.liveness_violations import unhealthy_violation
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test, node_names

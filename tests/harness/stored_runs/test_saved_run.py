@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.stored_runs.partition_coverage import side_of
+from splitbrain.harness.stored_runs.partition_leader_sides import side_of
 from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
 from splitbrain.harness.stored_runs.run_statistics import read_facts
 

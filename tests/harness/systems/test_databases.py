@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from support.sweeps import sweep
 
 DATABASES = {
@@ -37,7 +37,7 @@ WEAK = [
 
 def start(system, env, directory, *options):
     """Return the completed process of a run of three nodes."""
-    reason = unshare.why_unavailable() if env == "local" else None
+    reason = reexec_in_namespace.why_unavailable() if env == "local" else None
     if env == "local" and not Path(DATABASES[system]).exists():
         reason = f"{DATABASES[system]} is not installed"
     if reason is not None:

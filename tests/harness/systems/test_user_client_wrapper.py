@@ -13,7 +13,7 @@ from contextlib import suppress
 
 import pytest
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.client_threads import ClientLoops, in_client_thread
@@ -443,7 +443,7 @@ class Client:
 @pytest.fixture
 def stubborn(tmp_path):
     """A system whose clients do not end, in a file."""
-    if (reason := unshare.why_unavailable()) is not None:
+    if (reason := reexec_in_namespace.why_unavailable()) is not None:
         pytest.skip(reason)
     (tmp_path / "stubborn.py").write_text(STUBBORN)
     return tmp_path / "stubborn.py"

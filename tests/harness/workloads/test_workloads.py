@@ -25,7 +25,7 @@ from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
-from splitbrain.harness.run.cluster_checks import count_overlaps
+from splitbrain.harness.run.coverage_checks import count_overlaps
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.interpreter_loop import Driver
 from splitbrain.harness.run.worker import Worker

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.docker import environment as docker_environment
@@ -271,7 +271,7 @@ _ELSEWHERE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--moun
 def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
     engine: DockerClient, request: pytest.FixtureRequest
 ) -> None:
-    if (reason := unshare.why_unavailable()) is not None:
+    if (reason := reexec_in_namespace.why_unavailable()) is not None:
         pytest.skip(reason)
     labels = Owner.current().labels() | {RUN_LABEL: LIVING}
     network = engine.networks.create(labels[RUN_LABEL], internal=True, labels=labels)

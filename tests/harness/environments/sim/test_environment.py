@@ -11,7 +11,7 @@ from splitbrain.harness.environments.base import CallFailed, ClockSetting, Conne
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.client import Indefinite
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 
 NODES = ("n1", "n2", "n3")

@@ -12,11 +12,11 @@ import msgspec
 import pytest
 from msgspec.structs import asdict
 
-from splitbrain.harness.agent.netem_model import Traffic
+from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed, DiskSetting
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 
 NODES = ("n1", "n2", "n3")

@@ -25,7 +25,7 @@ from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.injection import Observations
 from splitbrain.harness.nemesis.record import is_proved, unproved_nodes
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.cluster_health import ClusterObservation
+from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,
     FIVE,

@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.record import Begun
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.cluster_health import Cluster
+from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import FIVE, calm, injection
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.measurement_types import CpuQuota, QueueCounts
-from splitbrain.harness.agent.netem_model import Traffic
+from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.base import Capability, NodeObservation
-from splitbrain.harness.environments.docker.pod_environment import PodEnvironment
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.leftovers import things_labelled

@@ -19,7 +19,7 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
-from splitbrain.checkers.models.collection_helpers import RemovalIndex, as_elements, find_duplicate
+from splitbrain.checkers.models.collection_helpers import as_elements, find_duplicate
 from splitbrain.checkers.models.find_stale_reads import (
     FindAnomaly,
     Observation,
@@ -28,7 +28,8 @@ from splitbrain.checkers.models.find_stale_reads import (
     find_stale_observations,
 )
 from splitbrain.checkers.models.model import Anomaly
-from splitbrain.checkers.models.set_contains_hints import find_membership_anomaly
+from splitbrain.checkers.models.removal_index import RemovalIndex
+from splitbrain.checkers.models.set_contains_checks import find_membership_anomaly
 
 READS = frozenset({"contains", "read"})
 ABSENT, PRESENT = 0, 1

@@ -14,16 +14,21 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import unshare
+from splitbrain.harness.environments import reexec_in_namespace
 from support.waiting import eventually
 
 DEADLINE_S = 30.0
 NOBODY = 65534
 
-REASON = unshare.why_unavailable()
-pytestmark = pytest.mark.skipif(REASON is not None or unshare.is_inside(), reason=str(REASON or "already inside one"))
+REASON = reexec_in_namespace.why_unavailable()
+pytestmark = pytest.mark.skipif(
+    REASON is not None or reexec_in_namespace.is_inside(), reason=str(REASON or "already inside one")
+)
 
-_OUTER = "import sys; from splitbrain.harness.environments import unshare; sys.exit(unshare.reexecute(sys.argv[1:]))"
+_OUTER = (
+    "import sys; from splitbrain.harness.environments.reexec_in_namespace import reexecute\n"
+    "sys.exit(reexecute(sys.argv[1:]))"
+)
 
 
 def outside(*argv: str) -> list[str]:
@@ -56,18 +61,18 @@ def processes_with(token: str) -> list[str]:
     ("script", "code"), [("exit 0", 0), ("exit 7", 7), ("kill -KILL $$", 137), ("kill -INT $$", 130)]
 )
 def test_the_exit_code_is_that_of_the_command(script: str, code: int) -> None:
-    assert unshare.reexecute(["sh", "-c", script]) == code
+    assert reexec_in_namespace.reexecute(["sh", "-c", script]) == code
 
 
 def test_a_process_knows_whether_it_is_inside() -> None:
-    ask = "from splitbrain.harness.environments import unshare; raise SystemExit(42 if unshare.is_inside() else 1)"
-    assert unshare.reexecute([sys.executable, "-c", ask]) == 42
-    assert not unshare.is_inside()
+    ask = "from splitbrain.harness.environments.reexec_in_namespace import is_inside; exit(42 if is_inside() else 1)"
+    assert reexec_in_namespace.reexecute([sys.executable, "-c", ask]) == 42
+    assert not reexec_in_namespace.is_inside()
 
 
 def test_a_leaked_variable_is_not_mistaken_for_a_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SPLITBRAIN_NAMESPACE", "net:[1]")
-    assert not unshare.is_inside()
+    assert not reexec_in_namespace.is_inside()
 
 
 def test_the_network_is_private_with_loopback_up() -> None:
@@ -76,7 +81,7 @@ def test_the_network_is_private_with_loopback_up() -> None:
         "import os, socket, sys; server = socket.create_server(('127.0.1.9', 7000));"
         "socket.create_connection(('127.0.1.9', 7000), 5); sys.exit(os.readlink('/proc/self/ns/net') == sys.argv[1])"
     )
-    assert unshare.reexecute([sys.executable, "-c", ask, here]) == 0
+    assert reexec_in_namespace.reexecute([sys.executable, "-c", ask, here]) == 0
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -111,8 +116,8 @@ def test_killing_the_outer_process_kills_everything_inside() -> None:
 
 def test_nothing_outlives_the_command() -> None:
     token = uuid.uuid4().hex
-    assert unshare.reexecute(["sh", "-c", "setsid sleep 600 & exit 0", token]) == 0
-    assert unshare.reexecute(["sh", "-c", f"setsid sh -c 'sleep 600' {token} & exit 0"]) == 0
+    assert reexec_in_namespace.reexecute(["sh", "-c", "setsid sleep 600 & exit 0", token]) == 0
+    assert reexec_in_namespace.reexecute(["sh", "-c", f"setsid sh -c 'sleep 600' {token} & exit 0"]) == 0
     eventually("nothing is left", lambda: not processes_with(token), DEADLINE_S)
 
 
@@ -121,7 +126,7 @@ def readable_copy() -> Iterator[Path]:
     """Return a directory with a copy of the package that any user can read."""
     with tempfile.TemporaryDirectory(prefix="splitbrain-test-") as folder:
         Path(folder).chmod(0o755)
-        shutil.copytree(Path(unshare.__file__).parents[2], Path(folder, "splitbrain"))
+        shutil.copytree(Path(reexec_in_namespace.__file__).parents[2], Path(folder, "splitbrain"))
         yield Path(folder)
 
 
@@ -145,9 +150,10 @@ def as_nobody(copy: Path, code: str) -> subprocess.CompletedProcess[str]:
 
 def test_it_works_without_root(readable_copy: Path) -> None:
     code = (
-        "import sys; from splitbrain.harness.environments import unshare\n"
-        "print(unshare.why_unavailable(), flush=True)\n"
-        "sys.exit(unshare.reexecute(['sh', '-c', 'id -u; iptables -w -N OURS && iptables -w -S OURS; exit 5']))"
+        "import sys; from splitbrain.harness.environments import reexec_in_namespace\n"
+        "print(reexec_in_namespace.why_unavailable(), flush=True)\n"
+        "script = 'id -u; iptables -w -N OURS && iptables -w -S OURS; exit 5'\n"
+        "sys.exit(reexec_in_namespace.reexecute(['sh', '-c', script]))"
     )
     ran = as_nobody(readable_copy, code)
     assert (ran.returncode, ran.stdout.split()) == (5, ["None", "0", "-N", "OURS"]), ran.stderr
@@ -182,8 +188,8 @@ print(*(name for _, name in socket.if_nameindex()))
 
 def test_nodes_have_networks_and_addresses_of_their_own_without_root(readable_copy: Path) -> None:
     code = (
-        "import sys; from splitbrain.harness.environments import unshare\n"
-        f"sys.exit(unshare.reexecute([sys.executable, '-c', {_NETWORKS!r}]))"
+        "import sys; from splitbrain.harness.environments import reexec_in_namespace\n"
+        f"sys.exit(reexec_in_namespace.reexecute([sys.executable, '-c', {_NETWORKS!r}]))"
     )
     ran = as_nobody(readable_copy, code)
     assert ran.stdout.splitlines() == ["10.0.1.9 10.0.1.1 10.0.0.1", "lo"], ran.stderr

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.netlink import parse_error_code
+from splitbrain.harness.agent.netlink_messages import parse_error_code
 from splitbrain.harness.agent.nfqueue_socket import (
     ACCEPT,
     REPEAT,

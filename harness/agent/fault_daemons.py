@@ -1,6 +1,6 @@
 """Faults that run in a separate process, which outlives the agent that started it.
 
-    python3 -m splitbrain.harness.agent.fault_processes slow DIRECTORY SHARE UNIT          stop the node periodically
+    python3 -m splitbrain.harness.agent.fault_daemons slow DIRECTORY SHARE UNIT          stop the node periodically
                                                    memory MEGABYTES FILE              allocate resident memory
                                                    packets NUMBER TRAFFIC SEED FILE   run a packet queue
 
@@ -16,8 +16,8 @@ import time
 from dataclasses import asdict
 from pathlib import Path
 
-from .netem_model import Traffic
 from .nfqueue import PacketQueue
+from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .systemd_service import open_node_process
 

@@ -1,0 +1,43 @@
+"""What the runner found out during a run, apart from its history."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.run.node_exits import Exit
+from splitbrain.harness.systems.client import Blocking
+
+
+class Findings(msgspec.Struct):
+    """The observations of a run that are not in its history.
+
+    - `failure`: the error that aborted the run.
+    - `unrecovered`: why the healed cluster was not healthy.
+    - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
+    - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
+    - `skipped`: the faults that could not be injected here, with the reasons.
+    - `interference`: what another process did to the nodes.
+    - `blocking`: the client methods that blocked their event loop.
+    - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
+    - `traces`: the directory of the Raft traces; None if the system writes none.
+    - `exits`, `stall_limit_s`: None unless node exits, or stalls of that length, are failures of this system.
+    """
+
+    failure: str | None = None
+    unrecovered: str | None = None
+    unserved: Sequence[Key] | None = None
+    unserved_under_lasting_faults: Sequence[Key] = ()
+    skipped: Mapping[str, str] = {}
+    interference: str | None = None
+    blocking: Blocking = Blocking()
+    digest: str | None = None
+    origin: Origin | None = None
+    traces: Path | None = None
+    exits: Sequence[Exit] | None = None
+    stall_limit_s: float | None = None
+    began_ns: int | None = None

@@ -1,0 +1,15 @@
+"""The exceptions by which a step of the smoke test fails or is skipped."""
+
+from __future__ import annotations
+
+
+class StepFailed(Exception):  # noqa: N818 - a finding
+    """The adapter has a problem. The message describes it and says how to fix it."""
+
+
+class StepSkipped(Exception):  # noqa: N818 - a finding
+    """The step could not be run, or was inconclusive."""
+
+
+class NotApplicable(Exception):  # noqa: N818 - a finding
+    """The step tests an optional feature that the adapter does not use."""
