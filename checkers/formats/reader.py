@@ -14,7 +14,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible_by
-from splitbrain.checkers.formats import independent_keys, jsonl, multiline_json, unmapped_fields, unpack_jepsen_values
+from splitbrain.checkers.formats import (
+    independent_keys,
+    jepsen_txn_and_versions,
+    jsonl,
+    multiline_json,
+    unmapped_fields,
+)
 from splitbrain.checkers.formats.detect import Format, detect_format
 from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.formats.independent_keys import Keyed, NumberedEvents
@@ -159,7 +165,7 @@ def _add_batches(
         peeked: list[jsonl.Batch] = []
         sample, _ = independent_keys.peek_sample(_flatten_batches(_tee_batches(batches, peeked)))
         batches = chain(peeked, batches)
-        is_plain = not unpack_jepsen_values.choose_unpacker(sample, source) and not independent_keys.is_keyed(
+        is_plain = not jepsen_txn_and_versions.choose_unpacker(sample, source) and not independent_keys.is_keyed(
             sample, source
         )
         if (
@@ -193,12 +199,12 @@ def _add_events(recording: Recording, events: NumberedEvents, conventions: Conve
     """Translate and record the events. Return whether their values were [key value] pairs."""
     source, keyed, is_split = recording.source, conventions.keyed, False
     sample, events = independent_keys.peek_sample(events)
-    unpack = unpack_jepsen_values.choose_unpacker(sample, source) if keyed == "auto" else None
+    unpack = jepsen_txn_and_versions.choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
         is_split, events = independent_keys.split_keys(events, source, keyed)
     if is_split:
         sample, events = independent_keys.peek_sample(events)
-        unpack = unpack_jepsen_values.choose_unpacker(sample, source)
+        unpack = jepsen_txn_and_versions.choose_unpacker(sample, source)
     if unpack is not None:
         events = unpack(pair for pair in events if pair[1].process != NEMESIS)
     recording.extend(

@@ -27,7 +27,7 @@ class Disorder(Enum):
 
 
 def classify_disorder(recording: Recording, pairs: Pairs) -> Disorder:
-    """Return how the times contradict the line order.
+    """Return how the times contradict the line order: OVERLAP, REVERSAL, or JOINED for concatenated logs.
 
     The result is NONE if a time is missing, or if an operation ends before it starts.
     """

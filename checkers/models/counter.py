@@ -1,7 +1,8 @@
 """The counter model: add an integer, and read the total."""
 
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.counter_bounds import order_by_totals, out_of_bounds_finder
+from splitbrain.checkers.models.counter_bounds import out_of_bounds_finder
+from splitbrain.checkers.models.counter_likely_order import order_by_totals
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
 
 

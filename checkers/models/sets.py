@@ -8,8 +8,8 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.collection_helpers import as_elements, collection_satisfiable, find_duplicate
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, freeze_initial
 from splitbrain.checkers.models.registers import register
-from splitbrain.checkers.models.set_contains_checks import order_by_elements, parse_contains_result
-from splitbrain.checkers.models.set_read_checks import READS, ElementPair, order_by_reads, set_anomaly_finder
+from splitbrain.checkers.models.set_anomalies_and_order import READS, ElementPair, order_by_reads, set_anomaly_finder
+from splitbrain.checkers.models.set_contains_anomalies_and_order import order_by_elements, parse_contains_result
 
 
 def set_model(initial: object = None) -> Model:

@@ -19,9 +19,14 @@ from splitbrain.harness.campaign.expand_plan import select_shard
 from splitbrain.harness.campaign.gate import PlannedRuns
 from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.escape import short
+from splitbrain.harness.stored_runs.build_and_verify_row import (
+    RunRecord,
+    find_missing_file,
+    parse_run_name,
+    read_record,
+)
 from splitbrain.harness.stored_runs.cell_and_job_types import Job
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.stored_runs.row_from_run_files import RunRecord, find_missing_file, parse_run_name, read_record
 from splitbrain.harness.stored_runs.upgrade_legacy_records import upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord
 

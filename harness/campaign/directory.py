@@ -32,7 +32,7 @@ import msgspec
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.load_plan import load_plan
-from splitbrain.harness.campaign.plan import MAX_RUNS, NONE, Plan
+from splitbrain.harness.campaign.plan_schema import MAX_RUNS, NONE, Plan
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import check_state_file

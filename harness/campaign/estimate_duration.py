@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
-from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 

@@ -20,8 +20,8 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN, CampaignDirectory
 from splitbrain.harness.campaign.load_plan import Table, apply_overrides, load_plan
-from splitbrain.harness.campaign.plan import Gate
 from splitbrain.harness.campaign.plan_diff import describe_plan_changes
+from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
 from splitbrain.harness.stored_runs.job_and_row_files import load_assignment

@@ -11,7 +11,7 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.untrusted_files import BadRecord

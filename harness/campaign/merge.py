@@ -20,8 +20,8 @@ from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirecto
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import save, stamp, sync
+from splitbrain.harness.stored_runs.build_and_verify_row import RunRecord
 from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row
-from splitbrain.harness.stored_runs.row_from_run_files import RunRecord
 
 _DRAFT_PREFIX = ".merging-"
 """The prefix of the hidden directory, which is followed by 16 hexadecimal digits."""

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from splitbrain.harness.campaign.directory import Definition
-from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs import upgrade_legacy_records
 

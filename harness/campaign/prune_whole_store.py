@@ -36,14 +36,14 @@ from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE
 from splitbrain.harness.campaign.find import CampaignEntry, is_pruned, scan_store
 from splitbrain.harness.campaign.merge import find_abandoned_drafts, remove_abandoned_drafts
-from splitbrain.harness.campaign.plan import StoreBudget
+from splitbrain.harness.campaign.plan_schema import StoreBudget
 from splitbrain.harness.campaign.retention import list_surplus_files, reduce_run
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
+from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
 
 _DAY_S = 86400.0
 _LEGACY_DELETION_PATTERN = r"\.pruned-[0-9a-f]{16}"

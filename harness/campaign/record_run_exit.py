@@ -11,10 +11,10 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import check_state_file
 from splitbrain.harness.run.check_state_file import CheckState
 from splitbrain.harness.store import RESULTS, save, sync
+from splitbrain.harness.stored_runs.build_and_verify_row import build_row, build_row_from_results, read_mtime
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome, Row
-from splitbrain.harness.stored_runs.row_from_run_files import build_row, build_row_from_results, read_mtime
-from splitbrain.harness.stored_runs.run_statistics import read_facts
+from splitbrain.harness.stored_runs.single_run_facts import read_facts
 
 RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
 _RESULTS_UNREADABLE = "its results cannot be read"

@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.campaign import delete_generated_files
-from splitbrain.harness.campaign.plan import Keep
+from splitbrain.harness.campaign.plan_schema import Keep
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
 from splitbrain.harness.stored_runs.row import Outcome, Row

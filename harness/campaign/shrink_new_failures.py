@@ -17,7 +17,7 @@ from splitbrain.harness.campaign.failure_groups import FailureGroup, group_failu
 from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.known_failures import Baseline
 from splitbrain.harness.campaign.local_pool import terminate_process
-from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.replay_command_line import user_code_flags
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say

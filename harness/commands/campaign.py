@@ -34,7 +34,7 @@ from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
-    from splitbrain.harness.campaign.plan import Gate, Plan
+    from splitbrain.harness.campaign.plan_schema import Gate, Plan
     from splitbrain.harness.campaign.runner import Executor
     from splitbrain.harness.campaign.summary import Summary
 
@@ -326,7 +326,7 @@ def _report_results(
 
 
 def _print_schema() -> None:
-    from splitbrain.harness.campaign.plan import Plan
+    from splitbrain.harness.campaign.plan_schema import Plan
 
     Terminal(json=True).pretty_json(msgspec.json.encode(Plan.model_json_schema()))
 

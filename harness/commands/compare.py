@@ -31,7 +31,7 @@ def compare_command(
     from splitbrain.harness.campaign.audit_completeness import audit_campaign
     from splitbrain.harness.campaign.compare import compare_campaigns
     from splitbrain.harness.campaign.find import find_campaign
-    from splitbrain.harness.report.markdown import render_comparison
+    from splitbrain.harness.report.gate_and_comparison_markdown import render_comparison
 
     first, second = find_campaign(store, before), find_campaign(store, after)
     terminal = Terminal(json)

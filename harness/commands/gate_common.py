@@ -24,7 +24,7 @@ if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fa
     from splitbrain.harness.campaign.directory import CampaignDirectory
     from splitbrain.harness.campaign.gate import GateDecision
     from splitbrain.harness.campaign.known_failures import Baseline
-    from splitbrain.harness.campaign.plan import Gate
+    from splitbrain.harness.campaign.plan_schema import Gate
     from splitbrain.harness.stored_runs.row import Row
 
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
@@ -196,14 +196,14 @@ class GateRunner:
 
     def _annotate_on_github(self, result: GateResult) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
-        from splitbrain.harness.report import failure_explanations, github, markdown
+        from splitbrain.harness.report import failure_explanations, gate_and_comparison_markdown, github
 
         path = github.find_summary_file(os.environ)
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
         counterexamples = failure_explanations.explain_failures(result.campaign.store, result.decision.failures)
-        report = markdown.render_gate_report(
+        report = gate_and_comparison_markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
         try:
@@ -249,7 +249,7 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
-    from splitbrain.harness.report import failure_explanations, junit, markdown, shrink_text
+    from splitbrain.harness.report import failure_explanations, gate_and_comparison_markdown, junit, shrink_text
 
     name, decision = result.campaign.name, result.decision
     if kind == "junit":
@@ -257,7 +257,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
             name, result.rows, decision, shrink_text.render_shrunk_runs(result.campaign.store, result.rows), accepted
         )
     if kind == "markdown":
-        return markdown.render_gate_report(
+        return gate_and_comparison_markdown.render_gate_report(
             name, decision, failure_explanations.explain_failures(result.campaign.store, decision.failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}

@@ -17,7 +17,7 @@ def show_command(
 ) -> None:
     """Show a summary of one run, or the report of a campaign."""
     from splitbrain.harness.report.stored_runs_text import render_run_details
-    from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
+    from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
     from splitbrain.harness.stored_runs.saved_run import read_results
 
     terminal = Terminal(json)

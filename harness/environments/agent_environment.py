@@ -39,8 +39,8 @@ from splitbrain.harness.environments.base import (
     PacketFilter,
     Pair,
 )
-from splitbrain.harness.environments.cluster_members import Members, next_member_name
 from splitbrain.harness.environments.framed_tcp import connect
+from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_by_address import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import hosts_option as containers
+from splitbrain.harness.environments.docker import existing_containers_option as containers
 from splitbrain.harness.environments.ssh import hosts_option as machines
 from splitbrain.harness.errors import UsageError
 

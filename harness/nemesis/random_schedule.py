@@ -280,6 +280,7 @@ class UntilProved(Struct, frozen=True):
         return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, deadlines, self.needed_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
+        """Forward the event, track which faults are unproved, and extend the time while any is."""
         generator = self.generator.update(context, event)
         needed_ns = context.time_ns + 1 if self.unproved else self.needed_ns
         updated = UntilProved(self.seconds, generator, self.missing, self.unproved, self.deadlines, needed_ns)

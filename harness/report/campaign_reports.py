@@ -12,7 +12,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import describe_first_bad_version, load_campaign_history
-from splitbrain.harness.report.markdown import render_changes, render_failure_table, render_section
+from splitbrain.harness.report.gate_and_comparison_markdown import render_changes, render_failure_table, render_section
 from splitbrain.harness.store import replace_file
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.stored_runs.row import Row, count_outcomes

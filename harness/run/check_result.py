@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.result import Isolation, Verdict
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.failure_signature import Identity
-from splitbrain.harness.run.violation_types import AnyViolation, DescribedViolation, LivenessViolation
+from splitbrain.harness.run.violation_records import AnyViolation, DescribedViolation, LivenessViolation
 
 
 class Failure(msgspec.Struct, frozen=True):

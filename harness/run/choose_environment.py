@@ -79,7 +79,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
         )
     if test.environment == "attach":
         from splitbrain.harness.environments.docker.attach import AttachEnvironment
-        from splitbrain.harness.environments.docker.hosts_option import parse_container_hosts
+        from splitbrain.harness.environments.docker.existing_containers_option import parse_container_hosts
 
         return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system)
     if test.environment == "local":

@@ -20,7 +20,7 @@ from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import find_unexplained_exits
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.stored_runs.option_spellings import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 

@@ -1,6 +1,6 @@
 """Build the violations of a cluster that did not recover, stalled or crashed.
 
-Their rules are part of signatures, and must never change; see `violation_types`.
+Their rules are part of signatures, and must never change; see `violation_records`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.legacy_failure_signatures import without_details
+from splitbrain.harness.run.cluster_stalls import Stall
 from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.run.stalls import Stall
-from splitbrain.harness.run.violation_types import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
+from splitbrain.harness.run.violation_records import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.systems.base import Problem
 
 _MAX_PRINTED_KEYS = 5

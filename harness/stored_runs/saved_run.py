@@ -23,7 +23,7 @@ from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.stored_runs.option_spellings import Spellings
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.stored_runs.upgrade_legacy_records import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer

@@ -21,9 +21,9 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.store import is_link_name
+from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.stored_runs.row_from_run_files import read_run_row
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord, is_text, require_file
 
 FILE = "catalogue.sqlite"

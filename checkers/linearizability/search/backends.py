@@ -13,7 +13,7 @@ from splitbrain.checkers.jit.load_backend import (
 from splitbrain.checkers.jit.python_backend import Backend
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.kernels.list_storage import Memory
+    from splitbrain.checkers.linearizability.search.kernels.python_search_arrays import Memory
 
 
 def select_backend(operation_count: int, load: bool = False) -> Backend:
@@ -36,7 +36,7 @@ def is_search_ready(backend: Backend) -> bool:
 def memory_class(backend: Backend) -> type["Memory"]:
     """Return the class that holds the arrays of a search, and runs its kernels, on this backend."""
     if not backend.compiled:
-        from splitbrain.checkers.linearizability.search.kernels.list_storage import Memory
+        from splitbrain.checkers.linearizability.search.kernels.python_search_arrays import Memory
 
         return Memory
     with clock_paused():

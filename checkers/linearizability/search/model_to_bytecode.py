@@ -39,7 +39,7 @@ from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.queues_and_stack import Bag, priority_key, require_not_null
 from splitbrain.checkers.models.register_with_revisions import NO_VERSION, binding_version
 from splitbrain.checkers.models.registers import is_update, value_after, values_by_version
-from splitbrain.checkers.models.set_contains_checks import parse_contains_result
+from splitbrain.checkers.models.set_contains_anomalies_and_order import parse_contains_result
 
 Program = Sequence[int]
 ALL_BITS = -1

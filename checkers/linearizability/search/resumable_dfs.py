@@ -14,7 +14,7 @@ from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
-from splitbrain.checkers.linearizability.search.vector_pool import VectorPool
+from splitbrain.checkers.linearizability.search.vector_set_memory import VectorPool
 from splitbrain.checkers.models import Illegal, Model, State
 
 NAME = "depth-first search"

@@ -11,7 +11,7 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.jit.python_backend import Backend, Integers
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
-from splitbrain.checkers.linearizability.search.vector_pool import VectorPool
+from splitbrain.checkers.linearizability.search.vector_set_memory import VectorPool
 from splitbrain.checkers.models import Model, ModelError, State
 
 if TYPE_CHECKING:

@@ -24,9 +24,9 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
     Pair,
 )
-from splitbrain.harness.environments.cluster_members import Members, next_member_name
+from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.run_digest import Digest
-from splitbrain.harness.environments.sim.direct_connections import AdminConnections
+from splitbrain.harness.environments.sim.admin_connections import AdminConnections
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.environments.cluster_members import member_node
+from splitbrain.harness.environments.membership_changes import member_node
 from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.injection import Injection, Observations

@@ -53,7 +53,7 @@ from splitbrain.harness.report.page.evidence import (
 from splitbrain.harness.report.page.logs import read_log_excerpts
 from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_spans import Spans
-from splitbrain.harness.report.page.raft_node_timelines import read_node_timeline
+from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
 from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.report.stored_runs_text import format_evidence

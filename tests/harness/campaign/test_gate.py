@@ -8,7 +8,7 @@ import pytest
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate import PlannedRuns, evaluate_gate
 from splitbrain.harness.campaign.performance_thresholds import parse_threshold
-from splitbrain.harness.campaign.plan import Coverage, Gate
+from splitbrain.harness.campaign.plan_schema import Coverage, Gate
 from splitbrain.harness.failure_signature import Signature
 from support.campaigns import CELL, STALE, accepting, figures
 

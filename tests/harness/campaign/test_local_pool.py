@@ -19,7 +19,7 @@ from splitbrain.harness.campaign import forked_processes, local_pool
 from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.local_pool import RunLimits, Task, run_all, run_process
-from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from support.campaigns import CELL

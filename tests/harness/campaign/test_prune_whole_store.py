@@ -15,7 +15,7 @@ import pytest
 from splitbrain.harness.campaign import delete_generated_files, retention
 from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.campaign.plan import StoreBudget
+from splitbrain.harness.campaign.plan_schema import StoreBudget
 from splitbrain.harness.campaign.prune_whole_store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp

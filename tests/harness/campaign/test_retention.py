@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from splitbrain.harness.campaign.plan import Keep
+from splitbrain.harness.campaign.plan_schema import Keep
 from splitbrain.harness.campaign.retention import Retention
 from support.campaigns import save_rows
 

@@ -21,7 +21,7 @@ from splitbrain.harness.nemesis.record import parse_outcome, recorded_faults
 from splitbrain.harness.run.failure_artefact import read_artefact
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
-from splitbrain.harness.stored_runs.run_statistics import read_facts
+from splitbrain.harness.stored_runs.single_run_facts import read_facts
 
 RUNS = sorted((Path(__file__).parent / "recorded_runs").iterdir())
 every_run = pytest.mark.parametrize("run", RUNS, ids=lambda run: run.name)

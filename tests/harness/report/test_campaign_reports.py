@@ -18,9 +18,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.known_failures import AcceptedFailure, Baseline, read_baseline
-from splitbrain.harness.campaign.plan import Gate
+from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.report import campaign_reports, github, junit, markdown
+from splitbrain.harness.report import campaign_reports, gate_and_comparison_markdown, github, junit
 from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
 
 NASTY = 'a | b <script> & "c" \x00\x1b[31m `d` *e*\nf \ud800'.encode("utf-8", "replace").decode() + "\x00\x1b"
@@ -104,7 +104,7 @@ def test_junit_is_well_formed_whatever_a_run_says(text):
 
 def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
     night = mixed(rows)
-    found = page(markdown.render_gate_report("night", evaluate_gate(night, Gate())))
+    found = page(gate_and_comparison_markdown.render_gate_report("night", evaluate_gate(night, Gate())))
     assert found.headings == ["night: gate not passed (invalid)", "Failures", "Checks"]
     assert str(STALE) in found.cells
     assert "recovery: a < b | c" in found.cells
@@ -112,7 +112,7 @@ def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
 
 @given(st.text().filter(lambda text: text.strip()))
 def test_whatever_a_failure_is_called_it_stays_in_its_cell(text):
-    table = page("\n".join(markdown.render_table(["head", "other"], [[text, "end"]])))
+    table = page("\n".join(gate_and_comparison_markdown.render_table(["head", "other"], [[text, "end"]])))
     assert len(table.cells) == 4
     assert table.cells[-1] == "end"
 
@@ -171,7 +171,9 @@ def test_who_was_tested_is_said_where_a_campaign_ends_and_where_it_is_shown(spli
 
 
 def test_two_campaigns_side_by_side(rows):
-    text = markdown.render_comparison("a", "b", compare_campaigns(rows.many(2), [rows(), rows("invalid")]))
+    text = gate_and_comparison_markdown.render_comparison(
+        "a", "b", compare_campaigns(rows.many(2), [rows(), rows("invalid")])
+    )
     assert page(text).cells[:6] == ["runs", "before", "after", "valid", "2", "1"]
     assert str(STALE) in page(text).cells
 
@@ -213,7 +215,7 @@ def test_a_summary_is_under_a_mebibyte_and_ends_with_a_whole_line(letter):
 
 def test_no_line_can_end_the_block_that_it_is_in():
     lines = ["```", "a ````` b", "<b>"]
-    assert markdown.render_code_block(lines) == ["``````text", *lines, "``````"]
+    assert gate_and_comparison_markdown.render_code_block(lines) == ["``````text", *lines, "``````"]
 
 
 # -- the command

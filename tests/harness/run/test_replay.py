@@ -24,7 +24,7 @@ from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.diff import first_difference
 from splitbrain.harness.run.failure_artefact import read_artefact
 from splitbrain.harness.run.replay_outcomes import bisect_code, confidence_interval, tally_replays
-from splitbrain.harness.run.violation_types import DescribedViolation
+from splitbrain.harness.run.violation_records import DescribedViolation
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
 

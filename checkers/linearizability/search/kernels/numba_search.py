@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
     compute_lengths,
     count_words,
 )
-from splitbrain.checkers.linearizability.search.kernels.list_storage import Memory
+from splitbrain.checkers.linearizability.search.kernels.python_search_arrays import Memory
 
 MODULES = (
     frontier_arrays,

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.attach import LABEL, AttachEnvironment
-from splitbrain.harness.environments.docker.hosts_option import parse_container_hosts
+from splitbrain.harness.environments.docker.existing_containers_option import parse_container_hosts
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by

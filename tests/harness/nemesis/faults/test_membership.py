@@ -10,7 +10,7 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.cluster_members import member_node, next_member_name
+from splitbrain.harness.environments.membership_changes import member_node, next_member_name
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS

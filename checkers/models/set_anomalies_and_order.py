@@ -29,7 +29,7 @@ from splitbrain.checkers.models.find_stale_reads import (
 )
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.removal_index import RemovalIndex
-from splitbrain.checkers.models.set_contains_checks import find_membership_anomaly
+from splitbrain.checkers.models.set_contains_anomalies_and_order import find_membership_anomaly
 
 READS = frozenset({"contains", "read"})
 ABSENT, PRESENT = 0, 1

@@ -15,7 +15,7 @@ from pydantic import ValidationError
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.gate import list_required_faults
 from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
-from splitbrain.harness.campaign.plan import Plan
+from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis

@@ -1,4 +1,4 @@
-"""Compute the client statistics of a saved run."""
+"""Compute the facts of one saved run: its client statistics, and the leader's side of each partition."""
 
 from __future__ import annotations
 
