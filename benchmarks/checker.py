@@ -46,7 +46,7 @@ from msgspec import UNSET
 from splitbrain.checkers import Budget, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.jit.load_backend import load_numba_backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.engine_result import Answer

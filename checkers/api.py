@@ -18,15 +18,16 @@ from splitbrain.checkers.budget import (
 )
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import LazyOperations
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
+from splitbrain.checkers.judge_mistyped_replies import TypedCheck
 from splitbrain.checkers.linearizability.check import build_timeout_result, check_keys
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.witness_replay import replay
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
+from splitbrain.checkers.models.expand_queue_drains import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.queue_drain import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.transactions import built_in_name, has_isolation_levels
 from splitbrain.checkers.models.validating_wrapper import (
     BuiltInStep,
@@ -36,7 +37,6 @@ from splitbrain.checkers.models.validating_wrapper import (
     report_model_errors,
     wrap_model,
 )
-from splitbrain.checkers.recheck_without_mistyped import TypedCheck
 from splitbrain.checkers.result import Result, Verdict, ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000

@@ -12,13 +12,13 @@ from msgspec import UNSET, structs
 from splitbrain.checkers.anomalies.classify_and_remove import LOSSES
 from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible, interruptible_by
-from splitbrain.checkers.distinct_violations import Violations, find_all_violations
+from splitbrain.checkers.find_further_violations import Violations, find_all_violations
 from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.display import format_key
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Isolation, Verdict, Violation
-from splitbrain.checkers.transactions.kernels.dependencies import REALTIME
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import REALTIME
 from splitbrain.checkers.transactions.levels import get_level
 
 _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}

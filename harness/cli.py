@@ -45,7 +45,7 @@ COMMANDS = {
     "prune": ("prune:prune_command", "Remove old runs to keep the store within a budget."),
     "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
     "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
-    "export": ("export:export_command", "Export a run as a pytest regression test."),
+    "export": ("export_regression_test:export_command", "Export a run as a pytest regression test."),
     "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
     "nemesis": ("list_faults:nemesis_command", "List the faults."),
     "systems": ("listings:systems_command", "List the systems that can be tested."),

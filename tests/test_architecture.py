@@ -51,7 +51,7 @@ PURE = [
             "gate",
             "performance_thresholds",
             "compare",
-            "flaky",
+            "count_flaky_tests",
             "failure_groups",
             "failure_versions",
         )

@@ -28,7 +28,7 @@ from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.report.page.document import CHARTS
-from splitbrain.harness.run import failure_artefact
+from splitbrain.harness.run import replay_artefact
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
@@ -282,7 +282,7 @@ def test_whatever_is_built_in_has_a_row(document, head):
 
 
 FORMATS = {
-    "artefact": failure_artefact.FORMAT,
+    "artefact": replay_artefact.FORMAT,
     "campaign": campaign.SCHEMA,
     "baseline": known_failures.SCHEMA,
     "catalogue": catalogue.SCHEMA,

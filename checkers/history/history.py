@@ -22,7 +22,7 @@ from splitbrain.checkers.history.columnar.columns import (
     select_operations,
 )
 from splitbrain.checkers.history.columnar.events import Pairs, Recording
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import NEVER, Event, Operation
 from splitbrain.checkers.history.rank_intervals import rank_operations
 from splitbrain.checkers.history.validate_operation import validate_operation

@@ -17,8 +17,8 @@ from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
-from splitbrain.checkers.inference.init_option import InitialValue
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
+from splitbrain.checkers.inference.parse_init_option import InitialValue
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError

@@ -16,7 +16,7 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import select_indexes
 from splitbrain.checkers.history.columnar.columns import materialize_if_short
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS
@@ -33,7 +33,7 @@ from splitbrain.checkers.models.queues_and_stack import QUEUES
 from splitbrain.checkers.models.validating_wrapper import is_built_in
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
+    from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
 
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200
@@ -67,10 +67,10 @@ def _run_sequential(problem: Problem) -> Decision | None:
 
 def _run_versions(problem: Problem) -> Decision | None:
     """Decide a register history from the versions in its replies, or return None if they do not suffice."""
-    from splitbrain.checkers.linearizability.register import version_order
+    from splitbrain.checkers.linearizability.register import reported_versions
 
     return _decide_on_relevant(
-        problem, lambda operations: version_order.decide(operations, problem.model, problem.backend)
+        problem, lambda operations: reported_versions.decide(operations, problem.model, problem.backend)
     )
 
 

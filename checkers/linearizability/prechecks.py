@@ -4,7 +4,7 @@
 - An operation may be illegal in every reachable state.
 - A part of the history may not be linearizable. Parts are made by deletions that preserve linearizability: each
   projection of the state, and each segment between two blind writes at which the history can be cut (see
-  `blind_write_cuts`).
+  `trim_before_blind_write`).
 
 The work is bounded, so that it is small compared with a hard search. Long histories are left to the search.
 """
@@ -17,8 +17,8 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points
 from splitbrain.checkers.models import Illegal, Model
 
 RULES, PARTS = "rules", "parts"

@@ -7,7 +7,7 @@ from splitbrain.checkers.budget import Budget, Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import select_operations
-from splitbrain.checkers.history.columnar.operations import iter_outlines
+from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.linearizability.engine_result import Decision
 from splitbrain.checkers.linearizability.search.backends import select_backend

@@ -17,13 +17,13 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import INVOKE, OK, TYPE_BITS
-from splitbrain.checkers.history.columnar.operations import RecordedOperations, iter_outlines
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Boolean
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.expand_queue_drains import DRAIN, expand_drains
 from splitbrain.checkers.models.model import Model, ModelError
-from splitbrain.checkers.models.queue_drain import DRAIN, expand_drains
 
 CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
 """Operations that clients expect to fail. Null is a refusal if others return true, and 0 if others return 1."""

@@ -2,7 +2,7 @@
 
 from textwrap import wrap
 
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, Drawing, draw_counterexample
 from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg

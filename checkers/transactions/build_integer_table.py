@@ -8,12 +8,12 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import TYPES, Interner
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import parse_transaction
 from splitbrain.checkers.transactions.kernels import json_scan
-from splitbrain.checkers.transactions.kernels.dependencies import NONE, READ, UNANSWERED, WRITE, Table
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 
 def require_budget(meter: Meter, size: int = 0) -> None:

@@ -22,7 +22,7 @@ from splitbrain.checkers.transactions.build_integer_table import require_budget
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.kernels.dependencies import RW
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import RW
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,
     LEVELS,

@@ -14,29 +14,33 @@ from splitbrain.checkers.history import History, Status
 from splitbrain.checkers.history.display import format_key, format_value, one_line
 from splitbrain.checkers.history.display_times import TimeFormatter, TimeSpan
 from splitbrain.checkers.history.hashable_values import to_json_value
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_operation
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_operation
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_steps, recorded_steps
 from splitbrain.checkers.result import MAX_ROWS, Case, Dependency, IsolationAnomaly, Transaction
 from splitbrain.checkers.transactions import levels
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.kernels import dependencies
-from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
+from splitbrain.checkers.transactions.kernels import read_flaws_and_dependencies
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.levels import CYCLE_NAMES, LEVELS, Cycle, Level, Link, WriteOrder
 
 _EDGE_NAMES = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime"}
 _FLAWS = {  # name, common name, and the weakest level that forbids it
-    dependencies.GARBAGE: ("garbage", "", levels.READ_UNCOMMITTED),
-    dependencies.DUPLICATE: ("duplicate", "", levels.READ_UNCOMMITTED),
-    dependencies.FUTURE: ("future-read", "", levels.READ_UNCOMMITTED),
-    dependencies.REORDERED: ("reordered", "", levels.READ_UNCOMMITTED),
-    dependencies.INCOMPATIBLE: ("incompatible-order", "", levels.READ_UNCOMMITTED),
-    dependencies.ROLLED_BACK: ("incompatible-order", "", levels.READ_COMMITTED),  # a dirty read would explain it
-    dependencies.ABORTED: ("G1a", "aborted read", levels.READ_COMMITTED),
-    dependencies.INTERMEDIATE: ("G1b", "intermediate read", levels.READ_COMMITTED),
-    dependencies.TORN: ("torn", "", levels.READ_COMMITTED),
-    dependencies.INTERNAL: ("internal", "own write not read", levels.SNAPSHOT_ISOLATION),
+    read_flaws_and_dependencies.GARBAGE: ("garbage", "", levels.READ_UNCOMMITTED),
+    read_flaws_and_dependencies.DUPLICATE: ("duplicate", "", levels.READ_UNCOMMITTED),
+    read_flaws_and_dependencies.FUTURE: ("future-read", "", levels.READ_UNCOMMITTED),
+    read_flaws_and_dependencies.REORDERED: ("reordered", "", levels.READ_UNCOMMITTED),
+    read_flaws_and_dependencies.INCOMPATIBLE: ("incompatible-order", "", levels.READ_UNCOMMITTED),
+    read_flaws_and_dependencies.ROLLED_BACK: (
+        "incompatible-order",
+        "",
+        levels.READ_COMMITTED,
+    ),  # a dirty read would explain it
+    read_flaws_and_dependencies.ABORTED: ("G1a", "aborted read", levels.READ_COMMITTED),
+    read_flaws_and_dependencies.INTERMEDIATE: ("G1b", "intermediate read", levels.READ_COMMITTED),
+    read_flaws_and_dependencies.TORN: ("torn", "", levels.READ_COMMITTED),
+    read_flaws_and_dependencies.INTERNAL: ("internal", "own write not read", levels.SNAPSHOT_ISOLATION),
 }
 _MAX_CASES, _MAX_STEPS, _MAX_EDGES_PER_SENTENCE, _MAX_LIST_LENGTH = 20, 12, 4, 6
 
@@ -57,13 +61,15 @@ class ProofBuilder:
         reads, others = self._transactions.versions.flaw_read, self._transactions.versions.flaw_other
         for flaw, (name, common_name, weakest) in _FLAWS.items():
             read, other = int(reads[flaw]), int(others[flaw])
-            if read == NONE or (flaw == dependencies.TORN and read == reads[dependencies.REORDERED]):
+            if read == NONE or (
+                flaw == read_flaws_and_dependencies.TORN and read == reads[read_flaws_and_dependencies.REORDERED]
+            ):
                 continue
             if not checked_level.implies(weakest):
                 continue
-            if flaw == dependencies.GARBAGE:
+            if flaw == read_flaws_and_dependencies.GARBAGE:
                 sentence, other = self._explain_garbage(read, other), read
-            elif flaw in (dependencies.INCOMPATIBLE, dependencies.ROLLED_BACK):
+            elif flaw in (read_flaws_and_dependencies.INCOMPATIBLE, read_flaws_and_dependencies.ROLLED_BACK):
                 sentence = self._explain_incompatible(read, other)
             else:
                 sentence = self._explain_misread(flaw, read, other)
@@ -144,7 +150,7 @@ class ProofBuilder:
         table, value = self._transactions.table, self._get_read_values(read)[position]
         key = int(table.key[read])
         for step, other in enumerate(self._transactions.backend.writable_view(table.key)):
-            if other == key and table.action[step] == dependencies.WRITE:
+            if other == key and table.action[step] == read_flaws_and_dependencies.WRITE:
                 written = self._transactions.step(step).value
                 _confirm(written != value, f"no transaction wrote {format_value(value)}")
                 if str(written) == str(value):
@@ -176,7 +182,7 @@ class ProofBuilder:
             format_value(value),
             f"{_transaction_name(writer)} {self._write_verb} {format_value(value)}",
         )
-        if flaw == dependencies.INTERNAL:
+        if flaw == read_flaws_and_dependencies.INTERNAL:
             before = own_writes[
                 : own_writes.index(self._transactions.step(self._transactions.versions.previous[read]).value) + 1
             ]
@@ -186,24 +192,27 @@ class ProofBuilder:
         position = values.index(value)
         preceding = set(values[:position])
         holds, why = {
-            dependencies.DUPLICATE: (values.count(value) > 1, f"which has {value_text} twice, but {write_text} once"),
-            dependencies.FUTURE: (
+            read_flaws_and_dependencies.DUPLICATE: (
+                values.count(value) > 1,
+                f"which has {value_text} twice, but {write_text} once",
+            ),
+            read_flaws_and_dependencies.FUTURE: (
                 writer == self._transactions.owner(read) and write > read,
                 f"before {write_text} itself",
             ),
-            dependencies.REORDERED: (
+            read_flaws_and_dependencies.REORDERED: (
                 any(element in preceding for element in later),
                 f"but {write_text} before {format_value(later)[1:-1]}",
             ),
-            dependencies.ABORTED: (
+            read_flaws_and_dependencies.ABORTED: (
                 self._transactions.operation(writer).status == "fail",
                 f"but {write_text} and failed",
             ),
-            dependencies.INTERMEDIATE: (
+            read_flaws_and_dependencies.INTERMEDIATE: (
                 own_writes[-1] not in values,
                 f"but {write_text} and then {format_value(own_writes[-1])}",
             ),
-            dependencies.TORN: (
+            read_flaws_and_dependencies.TORN: (
                 any(element not in preceding for element in earlier),
                 f"but {write_text} after {format_value(earlier)[1:-1]}",
             ),
@@ -305,7 +314,7 @@ class ProofBuilder:
 def explain_corrupt_read(history: History, are_lists: bool, reply: MistypedReply) -> IsolationAnomaly:
     """Return the anomaly of a read whose value has a type that no transaction wrote."""
     index, steps = history.place_of(reply.operation), parse_steps(recorded_steps(reply.operation), are_lists)
-    name = _FLAWS[dependencies.GARBAGE][0]
+    name = _FLAWS[read_flaws_and_dependencies.GARBAGE][0]
     for step in steps:
         values = step.value if are_lists and isinstance(step.value, tuple) else (step.value,)
         if step.action == "r" and reply.value in values:

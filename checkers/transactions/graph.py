@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.kernels import graph_and_cycles, replay
-from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WR
+from splitbrain.checkers.transactions.kernels import graph_and_cycles, verify_schedule
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import FREE, NONE, RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link
 
 _EDGES_PER_TRANSACTION = 4  # besides its dependencies
@@ -82,14 +82,20 @@ class LevelGraph:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
         backend, table, versions = self.transactions.backend, self.transactions.table, self.transactions.versions
         events, commits = backend.filled(2 * len(table.status), 0), backend.filled(len(table.status), 0)
-        count = backend.compile(replay.fill_schedule)(self.order, self.edges.width, versions.committed, events, commits)
+        count = backend.compile(verify_schedule.fill_schedule)(
+            self.order, self.edges.width, versions.committed, events, commits
+        )
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:
-            explains = backend.compile(replay.verify_snapshot_reads)(table, events)
+            explains = backend.compile(verify_schedule.verify_snapshot_reads)(table, events)
         elif self.level.last_kind == WR:
-            explains = backend.compile(replay.verify_committed_reads)(table, commits, versions.seen)
+            explains = backend.compile(verify_schedule.verify_committed_reads)(table, commits, versions.seen)
         else:
-            explains = backend.compile(replay.verify_uncommitted_reads)(table, commits, versions.seen, versions.final)
-        if not (explains and backend.compile(replay.verify_outcomes_and_order)(table, events, self.level.time)):
+            explains = backend.compile(verify_schedule.verify_uncommitted_reads)(
+                table, commits, versions.seen, versions.final
+            )
+        if not (
+            explains and backend.compile(verify_schedule.verify_outcomes_and_order)(table, events, self.level.time)
+        ):
             raise AssertionError(f"the order that was found for {self.level.name} does not replay")
         return events, commits

@@ -8,8 +8,13 @@ from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
 from splitbrain.checkers.transactions.build_integer_table import build_table, require_budget, scan_table
-from splitbrain.checkers.transactions.kernels import dependencies
-from splitbrain.checkers.transactions.kernels.dependencies import FLAW_COUNT, NONE, Dependencies, Versions
+from splitbrain.checkers.transactions.kernels import read_flaws_and_dependencies
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
+    FLAW_COUNT,
+    NONE,
+    Dependencies,
+    Versions,
+)
 
 _WORDS_PER_STEP = 40  # approximate memory for the table, the dependencies and one graph
 _EDGES_PER_STEP = 3
@@ -31,13 +36,13 @@ class Transactions:
         for transaction in interruptible(range(len(history) if dirty else 0)):
             if table.status[transaction] == INFO:
                 table.status[transaction] = FAIL
-        self._require_unique(*backend.compile(dependencies.resolve_writers)(table, dirty))
+        self._require_unique(*backend.compile(read_flaws_and_dependencies.resolve_writers)(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAW_COUNT, FLAW_COUNT
         self.versions = Versions(*(backend.filled(size, NONE) for size in sizes))
-        for infer in (dependencies.link_own_writes, dependencies.flag_internal_reads):
+        for infer in (read_flaws_and_dependencies.link_own_writes, read_flaws_and_dependencies.flag_internal_reads):
             require_budget(meter)
             backend.compile(infer)(table, self.versions)
-        for examine in (dependencies.examine_reads, dependencies.order_versions):
+        for examine in (read_flaws_and_dependencies.examine_reads, read_flaws_and_dependencies.order_versions):
             require_budget(meter)
             backend.compile(examine)(table, self.versions, dirty)
         self.dependencies = self._infer_dependencies()
@@ -47,10 +52,12 @@ class Transactions:
         backend, table, versions = self.backend, self.table, self.versions
         edges = Dependencies(*(backend.filled(_EDGES_PER_STEP * len(table.key), 0) for _ in Dependencies._fields))
         first_reader = backend.filled(table.keys, NONE)
-        count = backend.compile(dependencies.infer_from_reads)(table, versions, edges, first_reader)
-        count = backend.compile(dependencies.infer_from_unordered_writes)(table, versions, edges, first_reader, count)
+        count = backend.compile(read_flaws_and_dependencies.infer_from_reads)(table, versions, edges, first_reader)
+        count = backend.compile(read_flaws_and_dependencies.infer_from_unordered_writes)(
+            table, versions, edges, first_reader, count
+        )
         if not table.are_lists:
-            count = backend.compile(dependencies.infer_from_overwrites)(table, versions, edges, count)
+            count = backend.compile(read_flaws_and_dependencies.infer_from_overwrites)(table, versions, edges, count)
         return Dependencies(*(column[:count] for column in edges))
 
     def _require_unique(self, first: int, second: int) -> None:

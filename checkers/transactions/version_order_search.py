@@ -15,7 +15,7 @@ from itertools import pairwise
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.transactions.graph import LevelGraph, Path
-from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RW, WW
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import FREE, NONE, RW, WW
 from splitbrain.checkers.transactions.levels import Cycle, Link, WriteOrder
 
 _Edge = tuple[int, int, Link]  # source, target

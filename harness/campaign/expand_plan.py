@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.campaign.plan_schema import NONE, Plan
-from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
 

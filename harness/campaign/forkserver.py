@@ -32,7 +32,7 @@ PRELOADED_MODULES = (
     "splitbrain.harness.commands.run",
     "splitbrain.harness.workloads.register",
     "splitbrain.checkers.api",
-    "splitbrain.checkers.linearizability.register.version_order",
+    "splitbrain.checkers.linearizability.register.reported_versions",
     "splitbrain.checkers.linearizability.wing_gong",
 )
 """Together these import everything that a simulated run needs. They start no threads, which would not survive a fork.

@@ -14,7 +14,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.option_spellings import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION

@@ -27,7 +27,7 @@ from pydantic import (
 from pydantic_core.core_schema import CoreSchema, no_info_after_validator_function
 
 from splitbrain.harness.campaign.performance_thresholds import parse_threshold
-from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts_option import EXAMPLE
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import (

@@ -20,7 +20,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.options_to_parameters import (
+from splitbrain.harness.commands.console.flags_from_option_table import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,

@@ -22,7 +22,7 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats.open_file import STANDARD_INPUT, resolve_history_path
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
-from splitbrain.checkers.inference.init_option import InitialValue, parse_initial_value
+from splitbrain.checkers.inference.parse_init_option import InitialValue, parse_initial_value
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands import history_format_flags as flags
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
@@ -289,7 +289,7 @@ def _check_with_deadline(request: FileCheck) -> FileResult:
     start, limit_s = time.perf_counter(), request.budget.seconds
     if limit_s is None:
         return _check_path(request)
-    from splitbrain.harness.commands.call_with_deadline import KilledError, call_with_deadline
+    from splitbrain.harness.commands.fork_with_deadline import KilledError, call_with_deadline
 
     try:
         return call_with_deadline(limit_s + GRACE_S, lambda: _check_path(request))
@@ -389,7 +389,7 @@ def _build_file_result(
 
 def _classify_unfinished(result: Result, model: models.Model, meter: Meter) -> Iterator[UnfinishedOperation]:
     """Yield whether each indeterminate operation of a valid result took effect, as far as the budget allows."""
-    from splitbrain.checkers.linearizability.explain_indeterminate import unfinished
+    from splitbrain.checkers.linearizability.info_operation_effects import unfinished
 
     for op, fate in unfinished(result, model, meter):
         yield UnfinishedOperation(str(op), fate, op.line)

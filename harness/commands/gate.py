@@ -10,7 +10,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.options_to_parameters import dataclass_parameters, with_parameters
+from splitbrain.harness.commands.console.flags_from_option_table import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
 

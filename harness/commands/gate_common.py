@@ -178,7 +178,7 @@ class GateRunner:
 
     def _write_reports(self, result: GateResult) -> None:
         """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""
-        from splitbrain.harness.report.failure_explanations import save_images
+        from splitbrain.harness.report.campaign_failure_examples import save_images
 
         to = self._options.to or result.campaign.path
         for kind in self._reports:
@@ -196,13 +196,13 @@ class GateRunner:
 
     def _annotate_on_github(self, result: GateResult) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
-        from splitbrain.harness.report import failure_explanations, gate_and_comparison_markdown, github
+        from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, github
 
         path = github.find_summary_file(os.environ)
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
-        counterexamples = failure_explanations.explain_failures(result.campaign.store, result.decision.failures)
+        counterexamples = campaign_failure_examples.explain_failures(result.campaign.store, result.decision.failures)
         report = gate_and_comparison_markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
@@ -249,7 +249,7 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
-    from splitbrain.harness.report import failure_explanations, gate_and_comparison_markdown, junit, shrink_text
+    from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, junit, shrink_text
 
     name, decision = result.campaign.name, result.decision
     if kind == "junit":
@@ -258,7 +258,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
         )
     if kind == "markdown":
         return gate_and_comparison_markdown.render_gate_report(
-            name, decision, failure_explanations.explain_failures(result.campaign.store, decision.failures)
+            name, decision, campaign_failure_examples.explain_failures(result.campaign.store, decision.failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"

@@ -15,17 +15,17 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.options_to_parameters import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
-from splitbrain.harness.run.confirm_recorded_options import with_code, with_hosts, with_sensitive_settings
-from splitbrain.harness.run.diff import Difference, first_difference, have_same_history
-from splitbrain.harness.run.failure_artefact import Artefact, OtherVersion, first_signature, read_artefact
+from splitbrain.harness.run.first_replay_difference import Difference, first_difference, have_same_history
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
+from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, read_artefact
 from splitbrain.harness.run.replay_outcomes import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.test import Test, validate_test

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.options_to_parameters import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import (
     clean_up_dead_runs,

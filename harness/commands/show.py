@@ -16,7 +16,7 @@ def show_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Show a summary of one run, or the report of a campaign."""
-    from splitbrain.harness.report.stored_runs_text import render_run_details
+    from splitbrain.harness.report.run_details_text import render_run_details
     from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
     from splitbrain.harness.stored_runs.saved_run import read_results
 

@@ -18,17 +18,9 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.faults_from_history import RecordedFault, find_failed_attempts, recorded_faults
 from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
-from splitbrain.harness.nemesis.record import (
-    OVERTIME,
-    RESOLVED,
-    RecordedFault,
-    Skipped,
-    find_failed_attempts,
-    recorded_faults,
-    start_operation,
-    stop_operation,
-)
+from splitbrain.harness.nemesis.record import OVERTIME, RESOLVED, Skipped, start_operation, stop_operation
 from splitbrain.harness.untrusted_files import Integer
 
 _MAX_OVERTIME_NS = 600_000_000_000

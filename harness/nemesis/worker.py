@@ -17,6 +17,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import Announce, FaultController
+from splitbrain.harness.nemesis.faults_from_history import extract_request
 from splitbrain.harness.nemesis.record import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -24,7 +25,6 @@ from splitbrain.harness.nemesis.record import (
     Continued,
     FaultOutcome,
     Skipped,
-    extract_request,
     start_operation,
     stop_operation,
 )

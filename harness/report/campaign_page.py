@@ -10,18 +10,11 @@ from datetime import datetime
 from urllib.parse import quote
 
 from splitbrain.harness.campaign.compare import compare_campaigns
+from splitbrain.harness.campaign.count_flaky_tests import find_repeated_tests
 from splitbrain.harness.campaign.failure_groups import FailureGroup
-from splitbrain.harness.campaign.flaky import find_repeated_tests
 from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.summary import summarise
 from splitbrain.harness.escape import shell
-from splitbrain.harness.report.campaign_charts import (
-    find_varied_axes,
-    format_axes,
-    render_marks,
-    render_matrix,
-    render_trend,
-)
 from splitbrain.harness.report.campaign_text import explain_verdict
 from splitbrain.harness.report.earlier_campaigns import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.html_helpers import (
@@ -34,6 +27,13 @@ from splitbrain.harness.report.html_helpers import (
     render_table_section,
 )
 from splitbrain.harness.report.shrink_text import render_shrunk_run
+from splitbrain.harness.report.verdict_matrix_and_trend import (
+    find_varied_axes,
+    format_axes,
+    render_marks,
+    render_matrix,
+    render_trend,
+)
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.row import Outcome, Row

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import UsageError, missing_package
-from splitbrain.harness.report.page.chart_data import PageData
+from splitbrain.harness.report.page.chart_data_types import PageData
 from splitbrain.harness.store import IMAGE_CREATOR
 
 if TYPE_CHECKING:

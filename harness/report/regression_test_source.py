@@ -18,8 +18,8 @@ from splitbrain.checkers.history.hashable_values import Boolean
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.escape import docstring, python
 from splitbrain.harness.options import is_omitted
-from splitbrain.harness.report.regression_test_input import ExportedHistory
-from splitbrain.harness.run.failure_artefact import Artefact
+from splitbrain.harness.report.regression_history_and_model import ExportedHistory
+from splitbrain.harness.run.replay_artefact import Artefact
 from splitbrain.harness.test import Test
 
 _WIDTH = 100

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.run.failure_artefact import Artefact
+from splitbrain.harness.run.replay_artefact import Artefact
 from splitbrain.harness.test import Test, with_schedule
 from splitbrain.harness.version import VERSION
 

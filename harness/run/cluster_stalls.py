@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.nemesis.record import recorded_faults
+from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.systems.cas_objects import CONTENDED
 from splitbrain.harness.systems.client import is_answer
 

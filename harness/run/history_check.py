@@ -12,7 +12,7 @@ from splitbrain.checkers.anomalies.legacy_signature_parts import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter, PausableClock
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.escape import short
@@ -107,7 +107,7 @@ def _find_failures(result: Result, history: History, search: _SearchContext) -> 
 
 def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failure], bool]:
     """Return the linearizability violations on all keys, and whether the search finished."""
-    from splitbrain.checkers.distinct_violations import find_all_violations  # valid runs do not need it
+    from splitbrain.checkers.find_further_violations import find_all_violations  # valid runs do not need it
 
     (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
     # A reason that counts only the keys up to the first violation is outdated, now that all have been checked.

@@ -11,7 +11,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
-from splitbrain.harness.nemesis.record import recorded_faults
+from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
@@ -20,7 +20,7 @@ from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.node_exits import find_unexplained_exits
-from splitbrain.harness.stored_runs.option_spellings import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 

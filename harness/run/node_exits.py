@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.record import RecordedFault
+from splitbrain.harness.nemesis.faults_from_history import RecordedFault
 
 _POLL_S = 1.0
 _SURVIVABLE_DISK_FAULTS = ("slow", "lose", "torn")

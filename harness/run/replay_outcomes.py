@@ -9,8 +9,8 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.failure_rate_bound import upper_bound
 from splitbrain.harness.failure_signature import Signature, all_signatures, legacy_signature, signature_of
-from splitbrain.harness.run.failure_artefact import first_signature
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.replay_artefact import first_signature
 
 GOOD, BAD, CANNOT_TELL = 0, 1, 125
 """The exit codes that `git bisect run` understands."""

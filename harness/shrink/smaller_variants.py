@@ -78,7 +78,10 @@ def clear_targets(windows: Iterable[FaultWindow]) -> list[FaultWindow]:
 
 
 def _remove_chunks(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
-    """Yield the items without each half, quarter, ... up to `_MAX_CHUNKS` parts (ddmin: Zeller and Hildebrandt 2002)."""
+    """Yield the items without each half, then each quarter, and so on, up to about `_MAX_CHUNKS` parts.
+
+    This is ddmin (Zeller and Hildebrandt 2002).
+    """
     size = len(items)
     while size > max(1, len(items) // _MAX_CHUNKS):
         size = math.ceil(size / 2)

@@ -18,7 +18,7 @@ from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageErro
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.runner import Session
-from splitbrain.harness.smoke_test import client_steps, data_directory_step, node_steps
+from splitbrain.harness.smoke_test import client_steps, data_isolation_step, node_steps
 from splitbrain.harness.smoke_test.shared_cluster import Fixture
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
@@ -70,7 +70,7 @@ STEPS = (
     Step("cas", client_steps.check_cas, ("read",), frozenset({"read", "cas"})),
     Step("versions", client_steps.check_versions, ("read back",), frozenset({"read", "write"})),
     Step("compete", client_steps.check_concurrent_clients, ("start", "read", "write")),
-    Step("data", data_directory_step.check_data_directory, ("start",)),
+    Step("data", data_isolation_step.check_data_directory, ("start",)),
     Step("close", client_steps.check_close, ("start",)),
     Step("command", node_steps.check_command, ("start",)),
     Step("kill", node_steps.check_kill, ("command",)),

@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Node, Pair
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.record import RecordedFault, recorded_faults
+from splitbrain.harness.nemesis.faults_from_history import RecordedFault, recorded_faults
 
 
 def find_leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:

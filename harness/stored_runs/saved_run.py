@@ -2,7 +2,7 @@
 
 This module tolerates missing and unknown fields in `results.json` and `test.json`, since the files outlive the code
 that wrote them. It treats the files as untrusted, since a store may come from anywhere. Replays need the exact test, so
-`run.failure_artefact` decodes the same files strictly.
+`run.replay_artefact` decodes the same files strictly.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
-from splitbrain.harness.stored_runs.option_spellings import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.stored_runs.upgrade_legacy_records import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer

@@ -1,6 +1,6 @@
 """Wrap the clients that users write: plain classes with one blocking or async method per operation.
 
-This module enforces timeouts and maps exceptions to outcomes. `client_threads` decides where the methods run.
+This module enforces timeouts and maps exceptions to outcomes. `client_threads_and_loops` decides where the methods run.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.abort_on_adapter_bug import NO_CLIENT, EarlyErrorDetector
 from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
-from splitbrain.harness.systems.client_threads import ClientLoops, ClientThread, TimedCoroutine
+from splitbrain.harness.systems.client_threads_and_loops import ClientLoops, ClientThread, TimedCoroutine
 
 
 class UnrecordableResult(Indefinite):

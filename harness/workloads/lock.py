@@ -20,8 +20,8 @@ from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.systems.client import Client, Indefinite
-from splitbrain.harness.workloads.load_distribution import Pace
 from splitbrain.harness.workloads.object_base import ObjectWorkload
+from splitbrain.harness.workloads.rate_and_worker_groups import Pace
 
 MIN_REFUSALS = 3
 """How often a free lock must be refused in the final phase before that counts as a liveness failure."""

@@ -13,7 +13,7 @@ from splitbrain.checkers.history import Event, Key
 from splitbrain.harness.generator import Generator, Stagger, Step, clients, operations
 from splitbrain.harness.generator.context import PENDING, Context, Template, Thread
 from splitbrain.harness.workloads.base import Workload
-from splitbrain.harness.workloads.load_distribution import Pace
+from splitbrain.harness.workloads.rate_and_worker_groups import Pace
 
 Choose = Callable[[Random, Thread, int], tuple[str, object]]
 """Returns the name and the argument of the next operation on that thread, given the number of the operation."""

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizability.explain_indeterminate import unfinished as unfinished
+    from splitbrain.checkers.linearizability.info_operation_effects import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
     from splitbrain.checkers.models import Model as Model
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "checkers.budget": ("Budget",),
-    "checkers.linearizability.explain_indeterminate": ("unfinished",),
+    "checkers.linearizability.info_operation_effects": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),

@@ -13,7 +13,7 @@ from splitbrain.harness.run.liveness_violations import crash_violation
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 
 ABORTED = -6
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.raft.violation_kinds import Finding
 from splitbrain.checkers.result import Result, Verdict, Violation
 from splitbrain.harness.agent.measurement_types import ProcessExit

@@ -27,8 +27,8 @@ from splitbrain.harness.campaign.directory import Definition
 from splitbrain.harness.campaign.known_failures import Baseline
 from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.failure_artefact import Artefact
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.replay_artefact import Artefact
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.test import Test

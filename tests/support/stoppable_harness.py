@@ -13,7 +13,7 @@ from pathlib import Path
 from splitbrain.harness import cli
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.nemesis.injection import Injection, Observations
+from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.run import runner
 from splitbrain.harness.undo_log import FileUndoLog

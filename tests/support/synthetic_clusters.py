@@ -12,7 +12,7 @@ from splitbrain.harness.agent.measurement_types import CpuQuota, DiskCounts, Mem
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.injection import Injection, Observations
+from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.targets import ClusterView, Trigger

@@ -17,7 +17,7 @@ MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on 
 
 
 class LazyOperations(Sequence[Operation]):
-    """A sequence that builds each operation on access, for long histories. See `columnar.operations`."""
+    """A sequence that builds each operation on access, for long histories. See `columnar.lazy_operations`."""
 
     @abstractmethod
     def at(self, indexes: Sequence[int]) -> "LazyOperations":

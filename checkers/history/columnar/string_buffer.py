@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, map_columns
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
 
 SHAPE, BEGIN, END, ROW = range(4)  # the offsets of the fields in a row, and the size of a row

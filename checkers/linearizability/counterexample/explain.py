@@ -7,7 +7,7 @@ from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
 from splitbrain.checkers.linearizability.engine_result import Decision
-from splitbrain.checkers.linearizability.register.version_order import explain_impossible_reply, find_conflict
+from splitbrain.checkers.linearizability.register.reported_versions import explain_impossible_reply, find_conflict
 from splitbrain.checkers.linearizability.register.zones import NEVER_WRITTEN_SENTENCE, explain_contradiction
 from splitbrain.checkers.models import Model
 

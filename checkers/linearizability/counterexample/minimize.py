@@ -4,8 +4,8 @@ Only deletions that preserve linearizability are allowed, so that no operation i
 
 - single reads;
 - all operations on a connected group of values;
-- everything before a blind write (see `blind_write_cuts`);
-- the first matched pairs of a lock or queue (see `matched_pairs`);
+- everything before a blind write (see `trim_before_blind_write`);
+- the first matched pairs of a lock or queue (see `drop_matched_pairs`);
 - anything at all, if the history is checked against the model's `with_gaps` variant.
 
 The deletions are repeated until none of them leaves a history that is still rejected.
@@ -20,10 +20,10 @@ from msgspec import UNSET
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.blind_write_cuts import cut_at, find_cut_points, find_latest_failing_cut
-from splitbrain.checkers.linearizability.counterexample.matched_pairs import drop_early_pairs, has_pairs
+from splitbrain.checkers.linearizability.counterexample.drop_matched_pairs import drop_early_pairs, has_pairs
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.models import Model, State, cas_argument
 
 Indexes = Sequence[int]

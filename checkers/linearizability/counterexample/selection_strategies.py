@@ -14,7 +14,6 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.blind_write_cuts import find_latest_failing_cut
 from splitbrain.checkers.linearizability.counterexample.cas_enabling_writes import add_enabling_writes
 from splitbrain.checkers.linearizability.counterexample.explain import explain_subhistory, explain_version_conflict
 from splitbrain.checkers.linearizability.counterexample.minimize import (
@@ -33,6 +32,7 @@ from splitbrain.checkers.linearizability.counterexample.shortest_prefix import (
     list_by_return,
 )
 from splitbrain.checkers.linearizability.engine_result import Decision
+from splitbrain.checkers.linearizability.trim_before_blind_write import find_latest_failing_cut
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.collection_helpers import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly

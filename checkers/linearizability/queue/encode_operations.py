@@ -5,7 +5,7 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation

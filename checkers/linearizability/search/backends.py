@@ -40,6 +40,6 @@ def memory_class(backend: Backend) -> type["Memory"]:
 
         return Memory
     with clock_paused():
-        from splitbrain.checkers.linearizability.search.kernels.numba_search import FlatMemory
+        from splitbrain.checkers.linearizability.search.kernels.numba_flat_memory import FlatMemory
 
     return FlatMemory

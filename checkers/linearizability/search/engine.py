@@ -8,8 +8,8 @@ from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend
+from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
 from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
-from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch, Precheck
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table

@@ -3,7 +3,7 @@
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.search.backends import memory_class
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,
     SLOT_BITS,
     Sizes,
@@ -78,7 +78,7 @@ class Layout:
         """Begin another pass over the current key.
 
         It keeps `width` configurations (0: all), and is limited to `steps_per_event` on average. For `saves_writes`,
-        see `prune_frontier.compute_cost`.
+        see `dominance_and_beam.compute_cost`.
         """
         scalars = self.scalars
         scalars.width, scalars.pass_limit = width, scalars.steps + steps_per_event * scalars.event_count

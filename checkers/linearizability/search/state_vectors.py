@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.search.vector_set_memory import VectorP
 from splitbrain.checkers.models import Model, ModelError, State
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.model_to_bytecode import Encoding
+    from splitbrain.checkers.linearizability.search.builtin_model_encoders import Encoding
 
 
 class VectorStates:
@@ -42,7 +42,7 @@ class VectorStates:
     @classmethod
     def for_history(cls, columns: Columns, model: Model, backend: Backend) -> "VectorStates | None":
         """Return the states of the model in this history, or None if the model cannot be compiled to bytecode."""
-        from splitbrain.checkers.linearizability.search.model_to_bytecode import encode_model
+        from splitbrain.checkers.linearizability.search.builtin_model_encoders import encode_model
 
         if not model.datatype:
             return None

@@ -10,7 +10,14 @@ from typing import NamedTuple
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, PROCESS, RW, Dependencies, Table
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
+    FREE,
+    NONE,
+    PROCESS,
+    RW,
+    Dependencies,
+    Table,
+)
 
 TWO_CYCLE_KINDS = 18  # ww, wr or rw in each direction, on one key or two
 

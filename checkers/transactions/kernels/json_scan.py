@@ -10,7 +10,7 @@ from typing import NamedTuple
 from splitbrain.checkers.history.columnar.events import INFO, OK, TYPE
 from splitbrain.checkers.history.columnar.value_table import KIND_BITS
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.transactions.kernels.dependencies import NONE, READ, UNANSWERED, WRITE, Table
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 OPEN, CLOSE, COMMA, QUOTE, BACKSLASH, SPACE, ZERO, NINE, LETTER_N = b'[],"\\ 09n'
 READS = tuple(~int.from_bytes(name) for name in (b"r", b":r", b"read"))

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Connection, Connections, Node
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.environments.sim.network import SimNetwork
+from splitbrain.harness.environments.sim.raft_server import SimServer
 from splitbrain.harness.environments.sim.runtime import SimRuntime
-from splitbrain.harness.environments.sim.server import SimServer
 
 
 class AdminConnections(SimRuntime, Connections):

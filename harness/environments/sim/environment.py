@@ -30,9 +30,9 @@ from splitbrain.harness.environments.sim.admin_connections import AdminConnectio
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile
+from splitbrain.harness.environments.sim.raft_server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.environments.sim.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.environments.sim.runtime import SimRuntime
-from splitbrain.harness.environments.sim.server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft

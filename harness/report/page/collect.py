@@ -23,8 +23,8 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
-from splitbrain.checkers.inference.init_option import parse_initial_value
-from splitbrain.checkers.linearizability.counterexample import serialize
+from splitbrain.checkers.inference.parse_init_option import parse_initial_value
+from splitbrain.checkers.linearizability.counterexample import violation_to_record
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
@@ -35,7 +35,7 @@ from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page import failure_context
-from splitbrain.harness.report.page.chart_data import (
+from splitbrain.harness.report.page.chart_data_types import (
     ClockErrorPeriod,
     CounterexamplePeriod,
     FaultPeriod,
@@ -55,8 +55,8 @@ from splitbrain.harness.report.page.operation_columns import TimeScale, encode_c
 from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
 from splitbrain.harness.report.page.series import compute_series
+from splitbrain.harness.report.run_details_text import format_evidence
 from splitbrain.harness.report.run_text import meaning
-from splitbrain.harness.report.stored_runs_text import format_evidence
 from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
@@ -242,7 +242,7 @@ def _find_counterexample(
 
 def _extract_counterexample(result: Result) -> _Example | None:
     """Return the result's linearizability violation in stored form, or else its isolation anomaly, or None."""
-    return result.anomaly if result.violation is None else serialize.serialize_violation(result.violation)
+    return result.anomaly if result.violation is None else violation_to_record.serialize_violation(result.violation)
 
 
 def _check_with_workload(history: History, limit_s: float, workload: str = "", isolation: str | None = None) -> Result:

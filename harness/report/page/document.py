@@ -14,7 +14,7 @@ import msgspec
 
 from splitbrain.harness.report import html_helpers
 from splitbrain.harness.report.html_helpers import Table, escape_html, read_asset, render_section, render_table_section
-from splitbrain.harness.report.page.chart_data import PageData
+from splitbrain.harness.report.page.chart_data_types import PageData
 
 
 class Chart(NamedTuple):

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.report.html_helpers import escape_html
-from splitbrain.harness.report.page.chart_data import FaultPeriod, NodeTimeline, Period
+from splitbrain.harness.report.page.chart_data_types import FaultPeriod, NodeTimeline, Period
 from splitbrain.harness.report.page.operation_columns import TimeScale
 from splitbrain.harness.stored_runs.saved_run import SavedResults
 

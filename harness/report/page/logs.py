@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.report.page.chart_data import CounterexamplePeriod
+from splitbrain.harness.report.page.chart_data_types import CounterexamplePeriod
 from splitbrain.harness.report.page.document import LogExcerpt
 from splitbrain.harness.untrusted_files import node_files
 

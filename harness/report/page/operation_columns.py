@@ -12,7 +12,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import format_argument, format_outcome
 from splitbrain.checkers.history.display_times import MIN_NANOSECOND_SPAN
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.page.chart_data import OperationColumns
+from splitbrain.harness.report.page.chart_data_types import OperationColumns
 
 MAX_OPERATIONS = 100_000
 _MAX_TEXT_LENGTH = 200

@@ -9,7 +9,7 @@ from itertools import chain
 from math import nan
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation, Status
 from splitbrain.harness.report.page.operation_columns import TimeScale
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.report.page.chart_data import ClockErrorPeriod, Leadership, NodeTimeline, Period, Point
+from splitbrain.harness.report.page.chart_data_types import ClockErrorPeriod, Leadership, NodeTimeline, Period, Point
 
 VIRTUAL_CLOCK = "virtual"
 """The name of the simulator's clock in traces."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.report.page.chart_data import Curve, Series
+from splitbrain.harness.report.page.chart_data_types import Curve, Series
 from splitbrain.harness.report.page.operation_spans import Spans
 
 _MAX_BUCKETS, _MIN_BUCKETS, _OPERATIONS_PER_BUCKET = 200, 50, 25

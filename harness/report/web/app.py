@@ -31,10 +31,7 @@ from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import load_campaign_history
-from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
-from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
-from splitbrain.harness.report.web.run_pages import RunPageRenderer, is_live
-from splitbrain.harness.report.web.store_files import (
+from splitbrain.harness.report.web.confined_file_access import (
     StorePath,
     list_directory,
     open_file,
@@ -42,6 +39,9 @@ from splitbrain.harness.report.web.store_files import (
     resolve_path,
     stream_zip,
 )
+from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
+from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
+from splitbrain.harness.report.web.run_pages import RunPageRenderer, is_live
 from splitbrain.harness.report.web.store_index import StoreIndex
 from splitbrain.harness.store import PAGE
 

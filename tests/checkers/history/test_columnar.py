@@ -7,7 +7,7 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain.checkers import Event, History, check, models
-from splitbrain.checkers.history.columnar.operations import iter_outlines
+from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
 from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
@@ -22,7 +22,7 @@ def in_columns(request, monkeypatch):
         "splitbrain.checkers.history.columnar.bulk_array_helpers._numpy_for_size", lambda size: numpy if size else None
     )
     monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.operations.OUTLINE_BATCH_SIZE", 3)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.lazy_operations.OUTLINE_BATCH_SIZE", 3)
 
 
 def recorded(seed):

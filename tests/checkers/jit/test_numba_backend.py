@@ -44,7 +44,7 @@ assert check([Operation(f="acquire", call_time=0, return_time=1)], "mutex", engi
 def test_a_short_history_does_not_wait_for_the_compiler(monkeypatch):
     pytest.importorskip("numba")
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.kernels.numba_search.FlatMemory.is_ready", lambda: False
+        "splitbrain.checkers.linearizability.search.kernels.numba_flat_memory.FlatMemory.is_ready", lambda: False
     )
     failed = [Operation(f="write", value=5, status="fail", call_time=n, return_time=n) for n in range(10)]
     result = check([*failed, Operation(f="read", call_time=20, return_time=21)], "cas-register")
@@ -65,7 +65,7 @@ def slow_compiler(monkeypatch):
         return items
 
     monkeypatch.setattr("splitbrain.checkers.linearizability.witness_replay.interruptible", compiling)
-    monkeypatch.setattr("splitbrain.checkers.transactions.kernels.dependencies.interruptible", compiling)
+    monkeypatch.setattr("splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies.interruptible", compiling)
     with event.install_listener("numba:compile", compilations):
         yield lambda: 3600 * len(compilations.buffer)
     assert uncompiled.signatures

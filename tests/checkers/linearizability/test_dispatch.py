@@ -16,8 +16,13 @@ from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
-from splitbrain.checkers.linearizability.search.kernels import frontier, per_key, reconstruct_witness, string_trie
-from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
+from splitbrain.checkers.linearizability.search.kernels import (
+    frontier,
+    frontier_per_key,
+    reconstruct_witness,
+    string_trie,
+)
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import by_subsets, register_history, text_history, versioned_history
@@ -187,9 +192,9 @@ def test_the_fuzz_test_would_find_a_wrong_decision() -> None:
 
 def test_the_machine_code_is_rebuilt_when_any_kernel_has_changed() -> None:
     pytest.importorskip("numba", reason="it is numba that keeps the machine code")
-    from splitbrain.checkers.linearizability.search.kernels.numba_search import KERNELS, MODULES
+    from splitbrain.checkers.linearizability.search.kernels.numba_flat_memory import KERNELS, MODULES
 
-    assert {module.__name__ for module in (frontier, per_key, string_trie, reconstruct_witness)} < {
+    assert {module.__name__ for module in (frontier, frontier_per_key, string_trie, reconstruct_witness)} < {
         module.__name__ for module in MODULES
     }
     newest = max((str(module.__file__) for module in MODULES), key=os.path.getmtime)

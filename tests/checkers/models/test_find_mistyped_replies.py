@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes

@@ -12,9 +12,9 @@ from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.option_spellings import Spellings
+from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 from support.campaigns import CELL, STALE, accepting, summary
 
 LOST = Signature("linearizable", "lost write")

@@ -17,9 +17,10 @@ from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.fault_result_rows import fault_rows
-from splitbrain.harness.nemesis.record import parse_outcome, recorded_faults
-from splitbrain.harness.run.failure_artefact import read_artefact
+from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.nemesis.record import parse_outcome
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
 from splitbrain.harness.stored_runs.single_run_facts import read_facts
 

@@ -7,8 +7,8 @@ import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.nemesis.fault_result_rows import fault_rows
+from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import format_fault
-from splitbrain.harness.nemesis.record import recorded_faults
 
 S = 1_000_000_000
 BEGUN = {

@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.stored_runs.saved_run import read_results
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 if TYPE_CHECKING:

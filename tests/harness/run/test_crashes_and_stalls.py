@@ -9,7 +9,7 @@ from splitbrain.harness.nemesis.record import Begun, Ended
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.node_exits import Exit
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
 from splitbrain.raft_impl.log import Log

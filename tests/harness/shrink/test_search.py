@@ -18,16 +18,16 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.failure_artefact import first_signature, read_artefact
 from splitbrain.harness.run.failure_timeline import timeline
+from splitbrain.harness.run.replay_artefact import first_signature, read_artefact
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
-from splitbrain.harness.shrink.original_run import read_original
+from splitbrain.harness.shrink.original_as_simulated_test import read_original
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
 from splitbrain.harness.test import validate_test
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
 

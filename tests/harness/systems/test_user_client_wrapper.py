@@ -16,7 +16,7 @@ import pytest
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.client_threads import ClientLoops, in_client_thread
+from splitbrain.harness.systems.client_threads_and_loops import ClientLoops, in_client_thread
 from splitbrain.harness.systems.user_client_wrapper import UserClient
 from support.waiting import eventually
 

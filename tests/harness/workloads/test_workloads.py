@@ -32,7 +32,7 @@ from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.client import Indefinite
 from splitbrain.harness.workloads import WORKLOADS, is_served
-from splitbrain.harness.workloads.load_distribution import Pace
+from splitbrain.harness.workloads.rate_and_worker_groups import Pace
 from support import ROOT
 
 ON_OBJECTS = cas_objects.WORKLOADS

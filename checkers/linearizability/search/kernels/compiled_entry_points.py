@@ -14,7 +14,8 @@ from numba import types
 from numba.extending import intrinsic as numba_intrinsic
 
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
+from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import load_history, search_keys
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CELL_WORDS,
     ROWS,
     SCALAR_COUNT,
@@ -26,7 +27,6 @@ from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
     Trie,
     compute_lengths,
 )
-from splitbrain.checkers.linearizability.search.kernels.per_key import load_history, search_keys
 
 Numba = Any  # numba's types, and the code that it generates
 intrinsic: Callable[..., Numba] = numba_intrinsic
@@ -53,7 +53,7 @@ def view_scalars(memory: Integers) -> Scalars:
 def load_flat(
     memory: Integers, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers
 ) -> None:
-    """Call `per_key.load_history` on the search in the flat array."""
+    """Call `frontier_per_key.load_history` on the search in the flat array."""
     scalars, unused = memory[:SCALAR_COUNT].view(RECORD)[0], element_address(memory, 0)
     sizes = Sizes(
         scalars.kinds,
@@ -77,7 +77,7 @@ def load_flat(
 
 
 def search_flat(memory: Integers, words: Integers, rows: Integers, flags: Integers, blob: Integers) -> int:
-    """Call `per_key.search_keys` on the search in the flat array. `words` is the transition table or the trie."""
+    """Call `frontier_per_key.search_keys` on the flat array's search. `words` is the transition table or the trie."""
     scalars, nodes = memory[:SCALAR_COUNT].view(RECORD)[0], len(words) // TRIE_WORDS
     scalars.table_cells, scalars.trie_capacity = len(words) // CELL_WORDS, nodes
     trie = Trie(

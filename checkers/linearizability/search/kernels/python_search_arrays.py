@@ -2,8 +2,8 @@
 
 from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.linearizability.search.kernels import per_key, transitions
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
+from splitbrain.checkers.linearizability.search.kernels import frontier_per_key, transitions
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CELL_WORDS,
     GROUP_AND_ROW,
     GROUPS,
@@ -60,7 +60,7 @@ class Memory:
         self, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers
     ) -> None:
         """Store the flags and footprint of each kind, the kind and key of each operation, and the events."""
-        per_key.load_history(self._search, flags, footprints, kind, key, events)
+        frontier_per_key.load_history(self._search, flags, footprints, kind, key, events)
 
     def run(self, words: Integers, rows: Integers, flags: Integers, blob: Integers) -> int:
         """Resume the pass, and return why it stopped. `words` is the transition table or the trie."""
@@ -69,7 +69,7 @@ class Memory:
         scalars.table_cells, scalars.trie_capacity = len(table) // CELL_WORDS, len(trie.child)
         search = self._search
         search.table, search.trie, search.rows, search.shape_flags, search.blob = table, trie, rows, flags, blob
-        return per_key.search_keys(search)
+        return frontier_per_key.search_keys(search)
 
     def resize(self, sizes: Sizes) -> None:
         """Enlarge the search's arrays to these sizes, keeping their contents."""

@@ -6,7 +6,7 @@ and get their positions here. Until then they wait in the first `deferred` eleme
 """
 
 from splitbrain.checkers.linearizability.search.kernels.frontier import COMPLETES
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import Search
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE
 from splitbrain.checkers.linearizability.search.kernels.transitions import OBSERVER, OVERWRITE, next_state
 

@@ -5,7 +5,7 @@ their nodes are. A string that is not a prefix of any of them is UNSEEN_NODE: no
 to it.
 """
 
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import Search, Trie
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search, Trie
 
 NO_NODE, UNSEEN_NODE, ROOT = 0, 1, 2  # the root is the empty string
 

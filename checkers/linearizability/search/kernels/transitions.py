@@ -6,7 +6,7 @@ The table is a hash table with open addressing in one array (key, value, key, va
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW
 from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE, execute_program
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import Search
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE, follow_string
 
 EMPTY, STATE_BITS = -1, 31

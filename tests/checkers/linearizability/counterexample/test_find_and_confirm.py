@@ -11,8 +11,8 @@ import pytest
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
-from splitbrain.checkers.linearizability.counterexample.serialize import serialize_violation
 from splitbrain.checkers.linearizability.counterexample.summarize_counter import summarize_additions
+from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from support.check_command import history, run
 from support.checker_oracle import is_linearizable, object_history, versioned_history
 from support.fuzz import checked_wrongly
@@ -111,10 +111,10 @@ def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, m
 def test_a_contradiction_does_not_wait_for_the_compiler(monkeypatch) -> None:
     pytest.importorskip("numba")
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.kernels.numba_search.FlatMemory.is_ready", lambda: False
+        "splitbrain.checkers.linearizability.search.kernels.numba_flat_memory.FlatMemory.is_ready", lambda: False
     )
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.kernels.numba_search.FlatMemory.__init__",
+        "splitbrain.checkers.linearizability.search.kernels.numba_flat_memory.FlatMemory.__init__",
         lambda *_: pytest.fail("compiled"),
     )
     searched = [op("write", n, 9, 1, key="b") for n in range(5)]

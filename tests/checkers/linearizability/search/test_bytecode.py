@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS
+from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
-from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
 from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.witness_replay import replay

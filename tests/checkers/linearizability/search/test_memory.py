@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.search.backends import memory_class
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     GROUP_AND_ROW,
     GROUPS,
     SCALAR_NAMES,
@@ -42,7 +42,7 @@ def test_no_two_arrays_share_an_element_and_growing_loses_none(loops: Backend) -
 def test_the_compiled_search_finds_each_array_where_python_does() -> None:
     numba = pytest.importorskip("numba", reason="it compiles")
     from splitbrain.checkers.linearizability.search.kernels.compiled_entry_points import array_addresses
-    from splitbrain.checkers.linearizability.search.kernels.numba_search import FlatMemory
+    from splitbrain.checkers.linearizability.search.kernels.numba_flat_memory import FlatMemory
 
     @numba.njit
     def firsts(memory, long):  # type: ignore[no-untyped-def]

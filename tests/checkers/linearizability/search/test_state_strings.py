@@ -12,7 +12,7 @@ from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_
 from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.search.pass_scheduler import FrontierSearch
+from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
 from splitbrain.checkers.linearizability.search.state_strings import INITIAL_NODES, StringStates
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import by_subsets, keyed_text_history

@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.trace_triggered import RARE_EVENTS
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.nemesis.select_faults import select_possible_faults
-from splitbrain.harness.testing.definition import define_case
+from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 SMALL = {"nodes": 3, "rate": 30, "time_limit": 6, "interval": 2}

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.report.page.chart_data import PageData
+from splitbrain.harness.report.page.chart_data_types import PageData
 from splitbrain.harness.report.page.collect import build_report
 from splitbrain.harness.report.page.evidence import render_failed_check
 from splitbrain.harness.report.page.operation_columns import sample_indexes

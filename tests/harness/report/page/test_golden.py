@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.report.page.chart_data import FaultPeriod, Leadership, NodeTimeline, Period
+from splitbrain.harness.report.page.chart_data_types import FaultPeriod, Leadership, NodeTimeline, Period
 from splitbrain.harness.report.page.collect import Report, build_report
 from support.browser_page import Opened
 

@@ -16,14 +16,14 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.regression_test_input import choose_history
+from splitbrain.harness.report.regression_history_and_model import choose_history
 from splitbrain.harness.report.regression_test_source import (
     render_recorded_test,
     render_simulated_test,
     render_transactions_test,
 )
-from splitbrain.harness.run.confirm_recorded_options import with_code
-from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
+from splitbrain.harness.run.refuse_untrusted_options import with_code
+from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import validate_test
 from splitbrain.harness.untrusted_files import require_file

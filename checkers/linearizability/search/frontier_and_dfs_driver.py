@@ -22,7 +22,7 @@ from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.prechecks import FEW_STATES, UNSATISFIABLE, find_unsatisfiable
 from splitbrain.checkers.linearizability.search.history_layout import Layout, States
 from splitbrain.checkers.linearizability.search.kernels import frontier as k
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import TRIE_WORDS
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import TRIE_WORDS
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 UNBOUNDED = 0  # the width of a pass that keeps all configurations
 SHORT, UNLIMITED = 10, 1 << 32  # steps per event
-WRITE_SAVING_PASS = (64, UNLIMITED, True)  # see `prune_frontier.compute_cost`
+WRITE_SAVING_PASS = (64, UNLIMITED, True)  # see `dominance_and_beam.compute_cost`
 PASSES = (
     (8, UNLIMITED),
     (UNBOUNDED, SHORT),

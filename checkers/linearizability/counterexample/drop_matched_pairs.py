@@ -15,7 +15,7 @@ from itertools import chain
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.operations import iter_outlines
+from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.queues_and_stack import starts_empty
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, Model, Operation, check, models
 from splitbrain.checkers.anomalies.signature_parts import find_violated_rule
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.distinct_violations import find_all_violations
+from splitbrain.checkers.find_further_violations import find_all_violations
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.lost_transaction_writes import find_lost_writes

@@ -16,7 +16,7 @@ from splitbrain.checkers.budget import Budget, Meter, interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where, map_columns
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.events import NO_VERSION
-from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation

@@ -6,7 +6,7 @@ A schedule has t where transaction t takes its snapshot, and ~t where it commits
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, OK
 from splitbrain.checkers.jit.python_backend import Integers
-from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, READ, WRITE, Table
+from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, READ, WRITE, Table
 
 
 def fill_schedule(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:

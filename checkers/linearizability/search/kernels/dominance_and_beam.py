@@ -5,7 +5,7 @@ dominates the other. Configurations that could dominate each other share a hash 
 generation in which it was filled.
 """
 
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import Search
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.vector_set import LOW_BITS, mix_bits
 
 

@@ -16,16 +16,16 @@ from splitbrain.checkers.jit.python_backend import Integers
 from splitbrain.checkers.linearizability.search.kernels import (
     bytecode,
     compiled_entry_points,
+    dominance_and_beam,
     frontier,
-    frontier_arrays,
-    per_key,
-    prune_frontier,
+    frontier_per_key,
+    frontier_state_layout,
     reconstruct_witness,
     string_trie,
     transitions,
     vector_set,
 )
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     GROUP_AND_ROW,
     ROWS,
     SCALAR_COUNT,
@@ -38,15 +38,15 @@ from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import (
 from splitbrain.checkers.linearizability.search.kernels.python_search_arrays import Memory
 
 MODULES = (
-    frontier_arrays,
+    frontier_state_layout,
     vector_set,
     bytecode,
     string_trie,
     transitions,
-    prune_frontier,
+    dominance_and_beam,
     frontier,
     reconstruct_witness,
-    per_key,
+    frontier_per_key,
     compiled_entry_points,
 )
 ENTRY_POINTS = {"load_flat", "search_flat", "insert_transitions"}  # the functions that Python calls

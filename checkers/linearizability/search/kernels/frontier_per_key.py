@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.search.kernels.frontier import (
     advance_pass,
     start_pass,
 )
-from splitbrain.checkers.linearizability.search.kernels.frontier_arrays import SLOT_BITS, Search
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import SLOT_BITS, Search
 from splitbrain.checkers.linearizability.search.kernels.reconstruct_witness import write_linearization
 from splitbrain.checkers.linearizability.search.kernels.string_trie import (
     ROOT,

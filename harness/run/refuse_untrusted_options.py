@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.harness import options
 from splitbrain.harness.environments import AUTO
-from splitbrain.harness.environments.hosts_option import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell
 from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags

@@ -14,15 +14,15 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.build_replay_test import build_replay_test
-from splitbrain.harness.run.confirm_recorded_options import with_code
-from splitbrain.harness.run.failure_artefact import Artefact, read_artefact
+from splitbrain.harness.run.refuse_untrusted_options import with_code
+from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
-from splitbrain.harness.workloads.load_distribution import MIN_WRITERS
+from splitbrain.harness.workloads.rate_and_worker_groups import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("operation_timeout_s", "recovery_limit_s", "check_limit_s")
 

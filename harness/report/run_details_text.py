@@ -1,0 +1,108 @@
+"""Render the details of one stored run for a terminal, as `splitbrain show` prints them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from splitbrain.harness.escape import terminal
+from splitbrain.harness.nemesis.fault_result_rows import Effect, FaultRow
+from splitbrain.harness.report.operation_errors import render_error_lines
+from splitbrain.harness.report.run_text import check_lines
+from splitbrain.harness.report.stored_runs_text import format_timestamp
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.saved_run import SavedResults
+
+_MAX_FAULTS_SHOWN = 6
+_KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
+
+
+def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
+    """Render the details of one run: its verdict and reason, faults, statistics, and the command to repeat it.
+
+    The checks, the most frequent errors in its history, and the start of the first check's details are included.
+    """
+    lines = [
+        f"run            {store / row.run}",
+        f"tested         {row.cell.tested}",
+        f"cell           {row.cell}, seed {row.seed}",
+        f"began          {format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
+        *([f"campaign       {row.campaign}"] if row.campaign else []),
+        f"verdict        {row.verdict}: {row.reason}",
+        *(f"signature      {signature}" for signature in row.failures if signature),
+        *_render_checks(results),
+        *_render_faults(row, results),
+        *_render_statistics(row),
+        *render_error_lines(store / row.run / HISTORY),
+        f"kept           {_KEEPS_LABELS.get(row.keeps, row.keeps)}",
+        *([f"to run again   {row.command}"] if row.command else []),
+    ]
+    detail = next((check.detail for check in results.checks.values() if check.detail), "") if results else ""
+    return list(map(terminal, [*lines, *detail.splitlines()[:20]]))
+
+
+def _render_checks(results: SavedResults | None) -> list[str]:
+    if results is None:
+        return []
+    return check_lines(results.checks, results.reason)
+
+
+def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
+    """Return the counts of faults, leader cuts and elections, and the details of the first few faults."""
+    counts = ", ".join(f"{count} {kind}" for kind, count in row.faults.items()) or "none"
+    cuts = f"leaders cut off with a minority: {row.minority_leader_cuts}, with a majority: {row.majority_leader_cuts}"
+    changes = "unknown" if row.leader_changes is None else str(row.leader_changes)
+    lines = [f"faults         {counts}; {cuts}", f"elections won  {changes}"]
+    faults = results.fault_rows if results is not None else []
+    lines += [line for fault in faults[:_MAX_FAULTS_SHOWN] for line in _render_fault(fault)]
+    if len(faults) > _MAX_FAULTS_SHOWN:
+        lines.append(f"    and {len(faults) - _MAX_FAULTS_SHOWN} more")
+    return lines
+
+
+def _render_fault(fault: FaultRow) -> list[str]:
+    """Return the lines for one fault: what it was, the evidence for it, and its effect on clients and leaders."""
+    end = "" if fault.end is None else f"{fault.end:.1f}"
+    evidence = f"{'evidence' if fault.proved else 'NOT PROVEN'}: {format_evidence(fault.evidence or 'none')}"
+    return [
+        f"    {fault.begin:>6.1f} .. {end:>6} s  {fault.asked or fault.fault}: {fault.resolved}",
+        f"{'':23}{evidence}",
+        f"{'':23}effect: {_format_effect(fault.effect)}{'; not counted: nothing was answered' * fault.unanswered}",
+    ]
+
+
+def _format_effect(effect: Effect) -> str:
+    """Return the leaders and terms before and after, and how the operations in between ended."""
+    leaders = dict.fromkeys(", ".join(names) or "none" for names in effect.leaders)
+    terms = dict.fromkeys(map(str, effect.terms))
+    counts = ", ".join(f"{count} {kind}" for kind, count in effect.counts.items())
+    return f"leader {' -> '.join(leaders)}, term {' -> '.join(terms)}; {counts}"
+
+
+def format_evidence(value: object) -> str:
+    """Return a JSON value without its punctuation: `packets_dropped n1 25, n2 31; heard 0`."""
+    if not isinstance(value, dict):
+        return f"{value:g}" if isinstance(value, float) else str(value)
+    nested = any(isinstance(inner, dict) for inner in value.values())
+    return ("; " if nested else ", ").join(
+        f"{key} {format_evidence(inner)}" for key, inner in value.items() if inner != {}
+    )
+
+
+def _render_statistics(row: Row) -> Sequence[str]:
+    """Return the operation counts and, if they were measured, the rate, latency, availability and recovery time."""
+    counts = ", ".join(f"{count} {kind}" for kind, count in row.operations.items())
+    statistics = row.statistics
+    if statistics is None:
+        return [f"operations     {counts}"]
+    times = {"p50": statistics.p50_ms, "p95": statistics.p95_ms, "p99": statistics.p99_ms, "max": statistics.max_ms}
+    latency = ", ".join(f"{name} {value:.1f} ms" for name, value in times.items() if value is not None)
+    rate = "" if statistics.rate is None else f"; {statistics.rate:.1f}/s"
+    available = "unknown" if statistics.availability is None else f"{100 * statistics.availability:.2f} %"
+    recovery = "unknown" if statistics.recovery_s is None else f"{statistics.recovery_s:.3f} s"
+    return [
+        f"operations     {counts}{rate}",
+        f"latency        {latency or 'unknown'}",
+        f"availability   {available}; recovery {recovery}",
+    ]
