@@ -3,6 +3,7 @@
 import time
 import tracemalloc
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 import pytest
@@ -11,9 +12,9 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError, Meter
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.info_operation_effects import unfinished
+from splitbrain.checkers.linearizability.search.transition_table_cache import clear_cache
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep
 
@@ -135,12 +136,11 @@ def many_states() -> History:
 def test_memory_is_counted_before_it_is_taken(made: Callable[[], History], model: Model, engine: str) -> None:
     limit = 10_000_000
     history = made()
-    small = History.of_operations([*history.operations[:20], *history.operations[-20:]])
-    decide(small, model, engine, Meter(Budget(steps=3000)))  # loading the loops is not the search's
-    # Nor are the modules that the first counterexample imports, such as networkx.
-    check([Operation(f="dequeue", result=1, call_time=0, return_time=1)], "queue", engine="reference")
+    run_check = partial(check, history, model, budget=Budget(bytes=limit, seconds=20), engine=engine)
+    run_check()  # loads modules and kernels, which earlier tests may or may not have done
+    clear_cache()
     tracemalloc.start()
-    check(history, model, budget=Budget(bytes=limit, seconds=20), engine=engine)
+    run_check()
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 1.1 * limit
