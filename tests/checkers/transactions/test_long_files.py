@@ -77,7 +77,7 @@ def test_texts_mean_what_objects_mean(asked, answered, is_scanned, tmp_path):
     path = file_with(asked, answered, tmp_path)
     of_texts = formats.read(path)
     assert isinstance(of_texts.operations.recording.table, LazyJsonTable)
-    assert (build_integer_table._scan_table(of_texts, load_numba_backend()) is not None) == is_scanned
+    assert (build_integer_table.scan_table(of_texts, load_numba_backend()) is not None) == is_scanned
     of_objects = History.of_events(msgspec.json.Decoder(Event).decode_lines(path.read_bytes()), str(path))
     assert answer(of_texts, load_numba_backend()) == answer(of_objects, get_python_backend())
 
