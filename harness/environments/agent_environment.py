@@ -41,7 +41,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
-from splitbrain.harness.environments.node_ip_addresses import AddressBook
+from splitbrain.harness.environments.node_address_book import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System

@@ -15,10 +15,10 @@ from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.cluster_stalls import find_first_stall
 from splitbrain.harness.run.findings import Findings
-from splitbrain.harness.run.is_cluster_answering import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.liveness_violations import (
     crash_violation,
     lasting_fault_violation,

@@ -14,7 +14,7 @@ from splitbrain import System
 from splitbrain.harness.agent.local_addresses import Addresses
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.environments.node_ip_addresses import AddressBook
+from splitbrain.harness.environments.node_address_book import AddressBook
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.record import Begun
