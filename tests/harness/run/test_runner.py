@@ -240,6 +240,26 @@ def test_an_external_kill_in_the_closing_restart_is_not_blamed_on_the_cluster(ru
     assert "recovery was not tested: n1 was ended by SIGKILL" in results.checks["recovery"].reason
 
 
+class ForgetsKillOnRestart(SimEnvironment):
+    """Like systemd, this remembers an external kill only until the closing restart starts the node again."""
+
+    is_restarted = False
+
+    async def start(self, node):
+        self.is_restarted = self.now_ns() > 3e9
+        await super().start(node)
+
+    async def unexpected_exits(self, node):
+        return [] if self.is_restarted else [ProcessExit(1, -9, "SIGKILL", is_foreign=True)]
+
+
+def test_the_closing_restart_does_not_hide_an_earlier_external_kill(run_test, monkeypatch):
+    monkeypatch.setattr(Raft, "node_exit_is_failure", False)
+    test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
+    results, _ = run_test(test, ForgetsKillOnRestart)
+    assert "recovery was not tested: n1 was ended by SIGKILL" in results.checks["recovery"].reason
+
+
 class Formless(SimEnvironment):
     """A cluster that never forms: each node hears nobody."""
 
