@@ -133,18 +133,10 @@ def packages_imported(path: Path) -> set[str]:
     return {name.removeprefix("splitbrain.").split(".")[0] for name in imported(path)}
 
 
-def count_docstring_lines(function: Function) -> int:
-    first = function.body[0]
-    return (first.end_lineno or 0) - first.lineno + 1 if ast.get_docstring(function) else 0
-
-
 def functions() -> list[tuple[str, int]]:
-    """Return where each function is, and how many lines it has without its docstring."""
+    """Return where each function is, and how many lines it has."""
     return [
-        (
-            f"{name_of(path)}:{node.lineno} {node.name}",
-            (node.end_lineno or 0) - node.lineno + 1 - count_docstring_lines(node),
-        )
+        (f"{name_of(path)}:{node.lineno} {node.name}", (node.end_lineno or 0) - node.lineno + 1)
         for path in FILES
         for node in nodes_of(path)
         if isinstance(node, Function)

@@ -38,7 +38,7 @@ class Elections:
             self.record_vote(node, record.vote_term, record.candidate, record)
 
     def record_vote(self, node: NodeState, term: int, candidate: str, record: Record) -> None:
-        """Record a durable vote. Check that the node voted for nobody else in the term, even before a restart."""
+        """Record a durable vote. Check that it is the node's only one in the term, even across restarts."""
         earlier, place = self._votes.setdefault(term, {}).setdefault(node.name, (candidate, record.place))
         if earlier != candidate:
             facts = {"node": node.name, "earlier": earlier, "candidate": candidate, "term": term}

@@ -76,14 +76,7 @@ def judge(
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
-    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
-    external_exits = [node_exit for node_exit in exits if not node_exit.is_crash]
-    if findings.interference is None and external_exits:
-        findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
-    liveness = {
-        "recovery": check_recovery(test, findings, events),
-        **({"exits": check_exits(exits)} if findings.exits is not None else {}),
-    }
+    liveness = _check_recovery_and_exits(test, findings, events)
     if any(check.verdict is Verdict.INVALID for check in liveness.values()):
         on_violation()
     checks = {
@@ -121,6 +114,18 @@ def judge(
         began_ns=findings.began_ns,
         system_version=SYSTEMS.version_of(test.system),
     )
+
+
+def _check_recovery_and_exits(test: Test, findings: Findings, events: Sequence[Event]) -> dict[str, Check]:
+    """Check recovery and, if they were monitored, node exits. An outside kill leaves recovery untested."""
+    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
+    external_exits = [node_exit for node_exit in exits if not node_exit.is_crash]
+    if findings.interference is None and external_exits:
+        findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
+    return {
+        "recovery": check_recovery(test, findings, events),
+        **({"exits": check_exits(exits)} if findings.exits is not None else {}),
+    }
 
 
 def count_operations(events: Sequence[Event]) -> dict[str, int]:

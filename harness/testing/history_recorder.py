@@ -225,6 +225,21 @@ def _bind_arguments(parameters: Signature, args: Sequence[object], kwargs: Mappi
     return arguments
 
 
+def _extract_key_and_value(
+    f: str, parameters: Signature, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[Any, Any]:
+    """Return the argument `key` of a call, and its other arguments: None, the only one, or a list of several."""
+    arguments = _bind_arguments(parameters, args, kwargs)
+    if next(iter(arguments), None) in ("self", "cls"):
+        arguments.pop(next(iter(arguments)))
+    key = arguments.pop("key", None)
+    if not arguments and f in UPDATES:  # a default argument is also a written value
+        defaults = {name: parameter.default for name, parameter in parameters.parameters.items() if name != "key"}
+        arguments = {name: value for name, value in defaults.items() if value is not Parameter.empty}
+    values = [*arguments.values()]
+    return key, values if len(values) > 1 else values[0] if values else None
+
+
 def _wrap_function(recorder: Recorder, function: Callable[..., Any], f: str) -> Callable[..., Any]:
     """Wrap the function so that each call is recorded as an operation named `f`.
 
@@ -234,15 +249,8 @@ def _wrap_function(recorder: Recorder, function: Callable[..., Any], f: str) -> 
     parameters = _get_signature(function)
 
     def call(*args: Any, **kwargs: Any) -> RecordedCall:  # noqa: ANN401
-        arguments = _bind_arguments(parameters, args, kwargs)
-        if next(iter(arguments), None) in ("self", "cls"):
-            arguments.pop(next(iter(arguments)))
-        key = arguments.pop("key", None)
-        if not arguments and f in UPDATES:  # a default argument is also a written value
-            defaults = {name: parameter.default for name, parameter in parameters.parameters.items() if name != "key"}
-            arguments = {name: value for name, value in defaults.items() if value is not Parameter.empty}
-        values = [*arguments.values()]
-        return recorder.operation(f, values if len(values) > 1 else values[0] if values else None, key)
+        key, value = _extract_key_and_value(f, parameters, args, kwargs)
+        return recorder.operation(f, value, key)
 
     @wraps(function)
     def wrapper(*args: Any, **kwargs: Any) -> Any:  # noqa: ANN401
