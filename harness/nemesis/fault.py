@@ -46,6 +46,10 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The options that make followers fall behind while they can still answer clients."""
     parameters: ClassVar[Mapping[str, Parameter]] = {}
     """The numeric parameters. One that the user omits is chosen at random or has a default."""
+    text_parameters: ClassVar[Mapping[str, str]] = {}
+    """The optional parameters whose value is a name, such as `role=router`, each with an example."""
+    is_in_all: ClassVar[bool] = True
+    """Whether `--nemesis all` selects the fault for every system, and not only for those that define it."""
     kind_by_parameter: ClassVar[Mapping[str, str]] = {}
     """The kind to which a parameter belongs: giving the parameter selects the kind."""
     injection: ClassVar[type[Injection]]
@@ -85,7 +89,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         for choice, options in cls.choices.items():
             if request.get(choice) not in list(options):
                 return f"{choice} must be one of {', '.join(options)}"
-        if unknown := [name for name in request if name not in {"draw", *cls.choices, *cls.parameters}]:
+        known = {"draw", *cls.choices, *cls.parameters, *cls.text_parameters}
+        if unknown := [name for name in request if name not in known]:
             return f"unknown parameter {short(unknown[0])}"
         try:
             cls.from_request(request)

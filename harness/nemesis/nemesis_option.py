@@ -92,7 +92,7 @@ def _parse_all(words: Sequence[str], interval_s: float) -> list[NemesisSpec]:
         (interval_s,) = [_parse_interval(word.removeprefix(f"{_INTERVAL}=")) for word in words] or [interval_s]
     except ValueError as error:
         raise UsageError(f"--nemesis {':'.join([ALL, *words])}: {ALL} takes only {_INTERVAL}=SECONDS") from error
-    return [NemesisSpec(fault, {}, interval_s, named=False) for fault in FAULTS]
+    return [NemesisSpec(fault, {}, interval_s, named=False) for fault in FAULTS if FAULTS[fault].is_in_all]
 
 
 def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | float]:
@@ -128,6 +128,8 @@ def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
         return choice, word
     if name == _INTERVAL:
         return name, _parse_interval(text)
+    if name in fault.text_parameters and text:
+        return name, text
     if name not in fault.parameters:
         raise ValueError(f"unknown parameter {name}; {_format_usage(fault)}")
     return name, fault.parameters[name].parse(text)
@@ -146,7 +148,8 @@ def _parse_interval(text: str) -> float:
 def _format_usage(fault: type[Fault]) -> str:
     words = [f"{choice} {'|'.join(words)}" for choice, words in fault.choices.items()]
     numbers = [f"{name}={parameter.example}" for name, parameter in fault.parameters.items()]
-    return f"{fault.name} takes {', '.join([*words, *numbers, 'interval=SECONDS'])}"
+    texts = [f"{name}={example}" for name, example in fault.text_parameters.items()]
+    return f"{fault.name} takes {', '.join([*words, *numbers, *texts, 'interval=SECONDS'])}"
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -169,10 +172,10 @@ def format_spec(spec: NemesisSpec) -> str:
 
 def format_fault(name: str, request: Mapping[str, object]) -> str:
     """Return an item of a list: `clock:offset:leader:offset=2000ms`."""
-    parameters = FAULTS[name].parameters
-    words = [
-        f"{key}={parameters[key].format(value)}" if isinstance(value, int | float) else str(value)
-        for key, value in request.items()
-        if isinstance(value, str) or key in parameters
-    ]
+    fault, words = FAULTS[name], []
+    for key, value in request.items():
+        if isinstance(value, str):
+            words.append(f"{key}={value}" if key in fault.text_parameters else value)
+        elif key in fault.parameters and isinstance(value, int | float):
+            words.append(f"{key}={fault.parameters[key].format(value)}")
     return ":".join([name, *words])

@@ -82,11 +82,8 @@ def select_possible_faults(
         skipped |= {_format_label(spec.name, kind): reason for kind, reason in lacking.items()}
         if kinds:
             # With `all`, each fault is injected less often, or the cluster would never make progress.
-            rarity = (
-                1.0
-                if spec.named
-                else max(1.0, sum(not kind.is_triggered for kind in FAULTS.values()) / _MAX_FULL_RATE_FAULTS)
-            )
+            periodic = sum(fault.is_in_all and not fault.is_triggered for fault in FAULTS.values())
+            rarity = 1.0 if spec.named else max(1.0, periodic / _MAX_FULL_RATE_FAULTS)
             fault = RecurringFault(
                 FAULTS[spec.name], spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )
