@@ -38,6 +38,9 @@ CHECK_STATE = "check.state"
 NODE_FILES = "node-files.json"
 """The list of the files that real nodes left in their directories; see `run.node_file_listing`."""
 
+STATUS_LOG = "status.jsonl"
+"""How each real node was doing over time; see `run.status_log`."""
+
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""
 

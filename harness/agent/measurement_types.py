@@ -91,6 +91,18 @@ KINDS: Mapping[str, type[Measurement]] = {kind.__name__: kind for kind in get_ar
 """The measurement classes by name. Class names are part of the agent's protocol."""
 
 
+class ProcessSample(NamedTuple):
+    """What is cheap to find out about a node's process. `log_bytes` is how much the node has printed so far."""
+
+    is_running: bool
+    is_paused: bool = False
+    log_bytes: int = 0
+
+
+MAX_LAST_LINES = 40
+"""Enough for a message and the stack trace that follows it."""
+
+
 class ProcessExit(NamedTuple):
     """An exit of a node's process that the harness did not cause: its exit code and, if any, the name of the signal."""
 
@@ -102,3 +114,5 @@ class ProcessExit(NamedTuple):
     words: str | None = None
     time_ns: int | None = None
     """`words` is the last line of the log, and `time_ns` the time of the exit in the history, where these are known."""
+    last_lines: tuple[str, ...] = ()
+    """The last lines that the node had printed when the process exited, at most `MAX_LAST_LINES`."""

@@ -10,7 +10,6 @@ import argparse
 import base64
 import io
 import json
-import os
 import shutil
 import sys
 import time
@@ -24,7 +23,9 @@ from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe
 from .local_addresses import Addresses, find_local_addresses, is_ipv6, is_routable_ipv6
+from .log_reader import LogFollower, count_printed_bytes, read_last_lines
 from .measurement_types import (
+    MAX_LAST_LINES,
     CpuQuota,
     DiskCounts,
     Listener,
@@ -32,10 +33,11 @@ from .measurement_types import (
     MemoryUse,
     PortUse,
     ProcessExit,
+    ProcessSample,
     QueueCounts,
     Slowdown,
 )
-from .node_supervisor import read_log, shorten_log
+from .node_supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
 from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .port_listeners import Port
@@ -47,7 +49,6 @@ from .trace_follower import TraceFollower
 _DEADLINE_S = 10.0
 _CHUNK_BYTES = 1 << 20
 _SAMPLES_PER_PERIOD = 25
-_LAST_LINES_BYTES = 1 << 14
 _QUEUE_COUNTS_FILE = "packets.json"
 _BASELINE_MEMORY_FILE = "memory.json"
 _LOG_FILE = "node.log"
@@ -75,6 +76,7 @@ class Agent:
         self._memory_process = Process(directory / "memory.pid")
         self._queue_process = Process(directory / "packets.pid")
         self._trace = TraceFollower(directory / "trace.jsonl")
+        self._log = LogFollower(directory / _LOG_FILE)
         self._probe_port: int = options.probe_port
         self._filters = Filters(options.prefix, options.control_port, options.probe_port)
         self._probe = Probe(self._address, options.probe_port)
@@ -332,6 +334,16 @@ class Agent:
         """Wait up to `limit_s` for trace events of these kinds; see `TraceFollower.wait`."""
         return self._trace.wait(kinds, limit_s)
 
+    def follow_log(self, patterns: list[str], limit_s: float) -> dict[str, str]:
+        """Wait up to `limit_s` for log lines that match these patterns; see `LogFollower.wait`."""
+        return self._log.wait(patterns, limit_s)
+
+    def sample(self) -> ProcessSample:
+        """Return the state of the node's process, and the length of its log."""
+        node = self._node.state()
+        is_paused = node is not None and node.code == "T" and not self._slow_process.state()
+        return ProcessSample(node is not None, is_paused, count_printed_bytes(self._directory / _LOG_FILE))
+
     def unattended(self) -> tuple[Listener, ...]:
         """Return the processes that still listen on the node's port after the node's main process has exited.
 
@@ -343,15 +355,24 @@ class Agent:
         return listeners if has_exited else ()
 
     def endings(self) -> list[ProcessExit]:
-        """Return the exits of the node's process that no agent caused."""
-        return self._node.unexpected_exits()
+        """Return the exits of the node's process that no agent caused, each with the last lines before it."""
+        exits, log = self._node.unexpected_exits(), self._directory / _LOG_FILE
+        positions = _read_exit_positions(self._directory / EXIT_POSITIONS_FILE) if exits else {}
+        return [
+            ending._replace(last_lines=tuple(read_last_lines(log, positions.get(ending.pid))[-MAX_LAST_LINES:]))
+            for ending in exits
+        ]
+
+    def last_lines(self, count: int) -> list[str]:
+        """Return the last non-empty lines of the node's log."""
+        return read_last_lines(self._directory / _LOG_FILE)[-count:]
 
     def last_words(self) -> str | None:
         """Return the last line of the node's log; None if the log is empty or missing.
 
         If the main process has exited while its daemons keep logging, prefer the last line that mentions an error.
         """
-        lines = _read_last_lines(self._directory / _LOG_FILE)
+        lines = read_last_lines(self._directory / _LOG_FILE)
         errors = [line for line in lines if "error" in line.lower()] if self.unattended() else []
         return next(reversed(errors or lines), None)
 
@@ -386,12 +407,9 @@ def _select_fields(kind: type[QueueCounts | DiskCounts], counts: Mapping[str, in
     return {name: count for name, count in counts.items() if name in kind._fields}
 
 
-def _read_last_lines(path: Path) -> list[str]:
-    """Return the last non-empty lines of a file, which may be large; [] if it cannot be read."""
+def _read_exit_positions(path: Path) -> dict[int, int]:
+    """Return the position in the log at which each process exited, by pid; nothing if the file cannot be read."""
     try:
-        with path.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - _LAST_LINES_BYTES))
-            lines = file.read().decode(errors="replace").split("\n")
-    except OSError:
-        return []
-    return [line.strip() for line in lines if line.strip()]
+        return {int(pid): int(position) for pid, position in map(str.split, path.read_text("ascii").splitlines())}
+    except (OSError, ValueError):
+        return {}

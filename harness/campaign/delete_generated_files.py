@@ -84,7 +84,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
     if store.DEFINITION in present:  # written before the following files, and deleted after them
         names.append(store.HISTORY)
         if read_test(run).environment != "sim":
-            names.append(store.NODE_FILES)
+            names += [store.STATUS_LOG, store.NODE_FILES]
         if _is_shrunk(run):
             names += [_TIMELINE, shrink.SUMMARY]
         if _may_have_artefact(run, present):

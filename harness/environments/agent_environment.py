@@ -21,7 +21,8 @@ from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
-from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit
+from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit, ProcessSample
+from splitbrain.harness.agent.node_supervisor import KEPT_PATTERNS_FILE
 from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments import clock_option
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
@@ -61,7 +62,7 @@ _TRAFFIC_SAMPLE_S = 0.25
 """How long to watch traffic to find out which nodes communicate."""
 
 _TRACE_WAIT_S = 0.02
-"""How long an agent waits for a trace event. Other requests are blocked meanwhile."""
+"""How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
 
 _PROBE_TIMEOUT_S = 0.05
 _PROBE_POLL_S = 0.005
@@ -111,6 +112,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._address_book = AddressBook({}, {})
         self._grudge: Grudge = {}
         self._followed_kinds: list[str] = []
+        self._followed_patterns: list[str] = []
 
     @abstractmethod
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
@@ -204,6 +206,8 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def _start_first_time(self, node: Node) -> None:
         """Write the node's files, reset its clock and disk settings, and start it."""
         await self._write_files(node)
+        if patterns := self._system.fatal_log_patterns:
+            await self._write_node_file(node, KEPT_PATTERNS_FILE, json.dumps(list(patterns)))
         await self.set_clock(node, ClockSetting())
         await self.set_disk(node, DiskSetting())
         await self.start(node)
@@ -375,6 +379,21 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         for node in self.nodes:
             self.spawn(follow_trace(node))
 
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
+        self._followed_patterns = followed = sorted(patterns)
+
+        async def follow_log(node: Node) -> None:
+            with suppress(EnvironmentFailure):  # the next observation of the node reports it
+                while followed and self._followed_patterns is followed:
+                    matches = await self._call_agent(node, "follow_log", patterns=followed, limit_s=_TRACE_WAIT_S)
+                    for pattern, line in msgspec.convert(matches, dict[str, str]).items():
+                        notify(node, pattern, line)
+                    await self.sleep(_TRACE_WAIT_S if matches else 0)  # leave the agent free for a triggered fault
+
+        for node in self.nodes:
+            self.spawn(follow_log(node))
+
     async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
         """Send probes, and return the pairs for which one arrives within `_PROBE_TIMEOUT_S`."""
         expected, token = frozenset(pairs), secrets.token_hex(8)
@@ -422,6 +441,12 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def last_log_line(self, node: Node) -> str | None:
         line = await self._call_agent(node, "last_words")
         return None if line is None else str(line)
+
+    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
+        return msgspec.convert(await self._call_agent(node, "last_lines", count=count), list[str])
+
+    async def sample_process(self, node: Node) -> ProcessSample:
+        return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
 
     async def fetch(self, directory: Path) -> None:
         for node in self._links:  # a node without an agent was never started

@@ -24,7 +24,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import Listener, Measurement, ProcessExit
+from splitbrain.harness.agent.measurement_types import Listener, Measurement, ProcessExit, ProcessSample
 from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
@@ -223,6 +223,12 @@ class FaultActions(Runtime):
         subscription.
         """
 
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        """Call `notify(node, pattern, line)` when a node logs a line that matches one of these regular expressions.
+
+        Replaces the previous subscription. Of several matches in quick succession, only the last may be reported.
+        """
+
     # -- processes
 
     @abstractmethod
@@ -375,6 +381,15 @@ class Machines(Runtime):
     async def last_log_line(self, node: Node) -> str | None:
         """Return the last line that the node printed; None if it printed nothing."""
         return None
+
+    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
+        """Return up to `count` of the last non-empty lines that the node printed."""
+        return [] if (line := await self.last_log_line(node)) is None else [line]
+
+    async def sample_process(self, node: Node) -> ProcessSample:
+        """Return the state of the node's process and the length of its log. On real nodes, cheaper than `observe`."""
+        observation = await self.observe(node)
+        return ProcessSample(observation.pid is not None, observation.paused)
 
     @abstractmethod
     async def fetch(self, directory: Path) -> None:

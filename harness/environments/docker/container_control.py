@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.agent.measurement_types import CpuQuota
+from splitbrain.harness.agent.measurement_types import MAX_LAST_LINES, CpuQuota
 from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, shorten_log
 
 if TYPE_CHECKING:
@@ -111,17 +112,22 @@ def read_cpu_quota(client: DockerClient, name: str) -> CpuQuota:
     return CpuQuota(quota_ms, statistics["cpu_stats"]["throttling_data"]["throttled_time"] // 1_000_000)
 
 
-def save_log(client: DockerClient, name: str, target: Path) -> None:
-    """Write what the container has printed to a file: of a long log, the beginning and the end."""
+def read_engine_time(client: DockerClient) -> float:
+    """Return the Unix time of the engine's machine, by which it stamps the lines of logs."""
+    return datetime.fromisoformat(client.api.info()["SystemTime"]).timestamp()
+
+
+def save_log(client: DockerClient, name: str, target: Path, since: float, kept_patterns: Sequence[str]) -> None:
+    """Write what the container has printed since that Unix time to a file. A long log is shortened."""
     target.write_bytes(b"")
     with target.open("ab", buffering=0) as file:
-        for chunk in client.api.logs(name, stream=True, follow=False):
+        for chunk in client.api.logs(name, stream=True, follow=False, since=since):
             file.write(chunk)
             if file.tell() > MAX_LOG_BYTES:
-                shorten_log(target)
+                shorten_log(target, kept_patterns)
 
 
-def last_log_line(client: DockerClient, name: str) -> str | None:
-    """Return the last line that the container printed; None if it printed nothing."""
-    lines = client.api.logs(name, tail=1).decode(errors="replace").split("\n")
-    return next((line.strip() for line in reversed(lines) if line.strip()), None)
+def last_log_lines(client: DockerClient, name: str, count: int) -> list[str]:
+    """Return up to `count` of the last non-empty lines that the container printed."""
+    lines = client.api.logs(name, tail=max(count, MAX_LAST_LINES)).decode(errors="replace").split("\n")
+    return [line.strip() for line in lines if line.strip()][-count:]

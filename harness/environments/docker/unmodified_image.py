@@ -8,19 +8,30 @@ other faults go through the engine, which can signal every process of a containe
 
 from __future__ import annotations
 
+import asyncio
 from abc import abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurement_types import CpuQuota, Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.log_reader import find_matches
+from splitbrain.harness.agent.measurement_types import (
+    MAX_LAST_LINES,
+    CpuQuota,
+    Listener,
+    PortUse,
+    ProcessExit,
+    ProcessSample,
+)
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
+from splitbrain.harness.environments.docker.log_stream import LogStream
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -47,6 +58,9 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         self._known_stopped: set[Node] = set()
         """The nodes whose containers the harness has stopped or killed, or whose exit has already been recorded."""
         self._exits: dict[Node, list[ProcessExit]] = {}
+        self._log_streams: dict[Node, LogStream] = {}
+        self._logs_since = 1.0
+        """The engine's Unix time when the run began. A container that was already running has older lines."""
 
     @abstractmethod
     def _node_container(self, node: Node) -> str:
@@ -57,6 +71,24 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return await self._engine.call(
             f"{action} {node}", lambda client: work(client, self._node_container(node)), _DEADLINE_S
         )
+
+    async def _connect_agents(self) -> None:
+        self._logs_since = await self._engine.call("ask for the time", container_control.read_engine_time)
+        await super()._connect_agents()
+
+    def _disconnect_agents(self) -> None:
+        super()._disconnect_agents()
+        while self._log_streams:
+            self._log_streams.popitem()[1].close()
+
+    async def _stream_log(self, node: Node) -> LogStream:
+        """Return the stream of the node's log, which is opened on first use."""
+        if node not in self._log_streams:
+            follow = partial(LogStream, container=self._node_container(node), since=self._logs_since)
+            stream = await self._engine.open(f"follow the log of {node}", follow)
+            if self._log_streams.setdefault(node, stream) is not stream:  # another task was faster
+                stream.close()
+        return self._log_streams[node]
 
     async def start(self, node: Node) -> None:
         await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
@@ -104,20 +136,40 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         state = await self._call_engine("look at", node, container_control.inspect_state)
         if state.exit_code is not None and node not in self._known_stopped:
             self._known_stopped.add(node)
-            self._exits.setdefault(node, []).append(decode_exit_status(0, state.exit_code))
+            lines = tuple(await self.last_log_lines(node, MAX_LAST_LINES))
+            self._exits.setdefault(node, []).append(decode_exit_status(0, state.exit_code)._replace(last_lines=lines))
         return self._exits.get(node, ())
 
     async def last_log_line(self, node: Node) -> str | None:
-        """Return the last line that the container printed; None if it printed nothing, or is still running."""
-        return (
-            None
-            if await self.is_running(node)
-            else await self._call_engine("read the log of", node, container_control.last_log_line)
-        )
+        return next(iter(await self.last_log_lines(node, 1)), None)
+
+    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
+        return await self._call_engine("read the log of", node, partial(container_control.last_log_lines, count=count))
+
+    async def sample_process(self, node: Node) -> ProcessSample:
+        stream = await self._stream_log(node)
+        state = await self._call_engine("look at", node, container_control.inspect_state)
+        return ProcessSample(state.pid is not None, state.paused, stream.printed_bytes)
+
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        loop = asyncio.get_running_loop()
+
+        async def subscribe(node: Node) -> None:
+            def match(lines: list[bytes]) -> None:  # in the stream's thread
+                for pattern, line in find_matches(lines, patterns).items():
+                    with suppress(RuntimeError):  # the loop is closed
+                        loop.call_soon_threadsafe(notify, node, pattern, line)
+
+            (await self._stream_log(node)).on_lines = match
+
+        for node in self.nodes:
+            self.spawn(subscribe(node))
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy the file through the agent, except for `node.log`, which is the engine's log of the container."""
         if name == _LOG_FILE:
-            await self._call_engine("read the log of", node, partial(container_control.save_log, target=target))
+            patterns = self._system.fatal_log_patterns
+            save = partial(container_control.save_log, target=target, since=self._logs_since, kept_patterns=patterns)
+            await self._call_engine("read the log of", node, save)
         else:
             await super()._fetch_file(node, name, target)
