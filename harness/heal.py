@@ -2,8 +2,9 @@
 
 `harness.undo_log` defines the file format, and each environment removes its own resources.
 
-A fault never outlives the resources of its run: packet filters live in containers, in a namespace, or in chains named
-after the run. So removing the resources of a dead run also undoes its faults.
+A built-in fault never outlives the resources of its run: packet filters live in containers, in a namespace, or in
+chains named after the run. So removing the resources of a dead run also undoes these faults. Custom faults are only
+listed, because code is never run on the word of a stored file.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ import msgspec
 
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.undo_log import AbandonedLog, RunEntry, UnreadableLog, lock_abandoned_logs
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.undo_log import AbandonedLog, FaultEntry, RunEntry, UnreadableLog, lock_abandoned_logs
 
 Say = Callable[[str], None]
 
@@ -59,11 +62,19 @@ def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
         lines.append(f"not cleaned up: {failure}")
     else:
         complete = True
-        undone = [f"undone: {entry.fault}, {entry.description}" for entry in log.active_faults]
+        undone = [_describe_fault(entry) for entry in log.active_faults]
         lines = [*undone, *lines] or ["nothing was left"]
     for line in lines:
         say(f"{log.run.environment} run {log.run.directory}, whose harness died: {line}")
     return complete
+
+
+def _describe_fault(entry: FaultEntry) -> str:
+    """Return what has become of a fault that was active when its harness died."""
+    if entry.fault in FAULTS:
+        return f"undone: {entry.fault}, {entry.description}"
+    fault = f"the custom fault {short(entry.fault)} at {short(entry.description)}"
+    return f"not undone: {fault}; if its effect outlives the run, do what its `stop` does"
 
 
 def _run_coroutine(coroutine: Coroutine[Any, Any, None]) -> None:

@@ -117,7 +117,7 @@ def parse_concurrency(text: str, nodes: int = 1) -> int:
 
 def _validate_nemesis(text: str) -> None:
     """Raise `UsageError` if the value of `--nemesis` is malformed or has an interval that is out of range."""
-    for spec in parse_nemesis(text, 1.0):
+    for spec in parse_nemesis(text, 1.0, custom=None):
         if not MIN_INTERVAL_S <= spec.interval_s <= MAX_SECONDS:
             problem = f"interval={spec.interval_s:g} must be from {MIN_INTERVAL_S:g} to {MAX_SECONDS:g}"
             raise UsageError(f"--nemesis {short(text)}: {problem}")

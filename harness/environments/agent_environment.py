@@ -40,6 +40,7 @@ from splitbrain.harness.environments.base import (
     PacketFilter,
     Pair,
 )
+from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
@@ -105,6 +106,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
         self.members = Members(self, system)
+        self.custom_faults = CustomFaultCalls(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}

@@ -204,6 +204,26 @@ class MemberActions(Protocol):
         """Ask the leader to hand over to the node, and return whether it agreed."""
 
 
+class CustomFaultActions(Protocol):
+    """The custom faults of the system's adapter, by name."""
+
+    @property
+    def affected_nodes(self) -> Sequence[Node]:
+        """The nodes at which a fault was started and has not been stopped yet."""
+
+    async def start(self, name: str, node: Node) -> object:
+        """Start the fault at the node, and return its evidence as JSON. Raises `EnvironmentFailure` if it has none."""
+
+    def stop(self, name: str, node: Node) -> None:
+        """Begin to stop the fault at the node, if it was started there. Returns immediately."""
+
+    def find_unfinished_stop(self, name: str) -> str | None:
+        """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
+
+    async def finish(self, limit_s: float) -> Mapping[str, str]:
+        """Stop all faults for good, retrying for up to `limit_s`. Return the error of each that remains."""
+
+
 class FaultActions(Runtime):
     """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
 
@@ -306,6 +326,9 @@ class FaultActions(Runtime):
     @abstractmethod
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         """Set how the node's disk behaves from the next write on, whether the node is running or not."""
+
+    custom_faults: CustomFaultActions
+    """Only set where `Capability.CUSTOM` is."""
 
     # -- members
 

@@ -9,6 +9,10 @@ class Capability(StrEnum):
     """A kind of fault that an environment may be able to inject."""
 
     PARTITION = "partition"
+    CUSTOM = "custom"
+    """The custom faults of an adapter can run."""
+    LOGS = "logs"
+    """Nodes write logs, whose lines can trigger faults."""
     CLIENTS = "clients"
     """Nodes can be cut off from their clients."""
     PACKET_LOSS = "packet-loss"

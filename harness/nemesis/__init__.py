@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.client_partition import ClientsFault
 from splitbrain.harness.nemesis.faults.clock import ClockFault
+from splitbrain.harness.nemesis.faults.custom import custom_fault_type
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
 from splitbrain.harness.nemesis.faults.kill import KillFault
@@ -35,3 +36,14 @@ _FAULT_CLASSES = (
     MembershipFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}
+
+
+def fault_type(name: str) -> type[Fault]:
+    """Return the class of the fault with this name. Any name that is not built in is that of a custom fault."""
+    return FAULTS.get(name) or custom_fault_type(name)
+
+
+def sort_fault_names(names: Iterable[str]) -> list[str]:
+    """Return the distinct names in the order of `FAULTS`, followed by those of custom faults in alphabetical order."""
+    distinct = set(names)
+    return [*(name for name in FAULTS if name in distinct), *sorted(distinct - FAULTS.keys())]

@@ -17,8 +17,9 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.faults_from_history import RecordedFault, find_failed_attempts, recorded_faults
+from splitbrain.harness.nemesis.nemesis_option import is_known_fault
 from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
 from splitbrain.harness.nemesis.record import OVERTIME, RESOLVED, Skipped, start_operation, stop_operation
 from splitbrain.harness.untrusted_files import Integer
@@ -43,6 +44,11 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     resolved: Mapping[str, object] | None = None
     lasting: bool = False
     overtime_ns: Integer = 0
+
+    @property
+    def has_trigger(self) -> bool:
+        """Whether the fault waits for a trace event or a log line."""
+        return fault_type(self.fault).has_trigger(self.asked)
 
 
 Schedule = tuple[FaultWindow, ...]
@@ -87,14 +93,19 @@ def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> Fau
     return FaultWindow(fault.name, begin_ns, end_ns, fault.asked, begun.resolved, lasting)
 
 
-def find_schedule_problems(schedule: Sequence[FaultWindow]) -> list[str]:
-    """Validate a schedule and return one message per problem. Faults of the same type must not overlap."""
+def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[str] | None = ()) -> list[str]:
+    """Validate a schedule and return one message per problem. Faults of the same type must not overlap.
+
+    `custom` names the faults that the adapter defines, or is None if they are unknown.
+    """
     problems = []
     for window in schedule:
         where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
-        if window.fault not in FAULTS:
-            problems.append(f"{where}: unknown fault; choose from {', '.join(FAULTS)}")
-        elif problem := FAULTS[window.fault].find_problem(window.asked):
+        if not is_known_fault(window.fault, custom):
+            problems.append(
+                f"{where}: unknown fault; choose from {', '.join(sort_fault_names([*FAULTS, *(custom or ())]))}"
+            )
+        elif problem := fault_type(window.fault).find_problem(window.asked):
             problems.append(f"{where}: {problem}")
         if not 0 <= window.overtime_ns <= _MAX_OVERTIME_NS:
             problems.append(f"{where}: overtime_ns must be from 0 to {_MAX_OVERTIME_NS}")
@@ -158,7 +169,9 @@ def main_phase_seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float
     late_ends_ns = [
         window.begin_ns if window.end_ns is None else window.end_ns
         for window in schedule
-        if window.begin_ns >= deadlines.end_ns and window.asked != FAULTS[window.fault].closing and not window.lasting
+        if window.begin_ns >= deadlines.end_ns
+        and window.asked != fault_type(window.fault).closing
+        and not window.lasting
     ]
     return max(deadlines.end_ns, min(max(late_ends_ns, default=0), deadlines.end_ns + 2 * deadlines.extension_ns)) / 1e9
 
@@ -168,7 +181,7 @@ def fault_generator(schedule: Sequence[FaultWindow]) -> Generator:
 
     At equal times, stop operations come before start operations.
     """
-    timed_windows = [window for window in schedule if not (window.lasting or FAULTS[window.fault].is_triggered)]
+    timed_windows = [window for window in schedule if not (window.lasting or window.has_trigger)]
     entries = [entry for window in timed_windows for entry in _timed_operations(window)]
     return Script(tuple((time_ns, template) for time_ns, _, template in sorted(entries, key=lambda entry: entry[:2])))
 

@@ -6,10 +6,11 @@ to an `Injection` (`nemesis.injection_interface`), which names concrete nodes.
 
 from __future__ import annotations
 
+import re
 from abc import abstractmethod
 from collections.abc import Mapping
 from random import Random
-from typing import ClassVar, Self
+from typing import ClassVar, Final, Self
 
 import msgspec
 
@@ -17,7 +18,12 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.injection_interface import AbstractStruct, Injection
 from splitbrain.harness.nemesis.parameter_units import Parameter
-from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, ClusterView
+from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE, ClusterView
+
+ON: Final = "on"
+"""The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""
+
+_MAX_PATTERN_LENGTH = 200
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
@@ -64,6 +70,10 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """Whether the fault is injected after a certain trace event, which may never occur, instead of periodically."""
     needs_majority: ClassVar[bool] = False
     """Whether applying and undoing the fault need a working majority. Evidence then uses the status of all nodes."""
+    is_undone_in_background: ClassVar[bool] = False
+    """Whether other faults may delay the undo, so that the nemesis must not wait for it."""
+    needs_ready_nodes: ClassVar[bool] = False
+    """Whether the fault can be injected only at nodes that report their status."""
     needs_peers: ClassVar[bool] = False
     """Whether the fault acts between nodes, and so is impossible in a single-node cluster."""
     follows_traffic: ClassVar[bool] = False
@@ -86,10 +96,12 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     @classmethod
     def find_problem(cls, request: Mapping[str, object]) -> str | None:
         """Validate a complete request. Return an error message, or None if it is valid."""
+        if ON in request and (problem := cls.find_trigger_problem(request[ON])):
+            return problem
         for choice, options in cls.choices.items():
-            if request.get(choice) not in list(options):
+            if request.get(choice) not in [*options, *([SOURCE] if ON in request and choice == cls.aim() else [])]:
                 return f"{choice} must be one of {', '.join(options)}"
-        known = {"draw", *cls.choices, *cls.parameters, *cls.text_parameters}
+        known = {"draw", ON, *cls.choices, *cls.parameters, *cls.text_parameters}
         if unknown := [name for name in request if name not in known]:
             return f"unknown parameter {short(unknown[0])}"
         try:
@@ -97,6 +109,29 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         except msgspec.ValidationError as error:
             return short(str(error))
         return None
+
+    @classmethod
+    def aim(cls) -> str | None:
+        """Return the name of the choice that selects the nodes, or None if the fault has none."""
+        return next((choice for choice in ("target", "shape") if choice in cls.choices), None)
+
+    @classmethod
+    def find_trigger_problem(cls, pattern: object) -> str | None:
+        """Return why log lines that match this pattern cannot trigger the fault, or None if they can."""
+        if cls.is_triggered:
+            return f"{cls.name} is triggered by traces, so it cannot have {ON}="
+        if not isinstance(pattern, str) or not 0 < len(pattern) <= _MAX_PATTERN_LENGTH or not pattern.isprintable():
+            return f"{ON}= takes a regular expression of 1 to {_MAX_PATTERN_LENGTH} printable characters"
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            return f"{ON}= is not a regular expression: {error}"
+        return None
+
+    @classmethod
+    def has_trigger(cls, request: Mapping[str, object]) -> bool:
+        """Return whether the requested fault waits for a trace event or a log line, instead of recurring."""
+        return cls.is_triggered or ON in request
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:

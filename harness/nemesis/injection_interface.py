@@ -31,7 +31,7 @@ class Observations(msgspec.Struct, frozen=True):
     before: ClusterObservation
     now: ClusterObservation
     applied: ClusterObservation | None = None
-    hit: Mapping[Node, bool] | None = None
+    hit: Mapping[Node, object] | None = None
 
     def increase(self, node: Node, counter: Callable[[NodeObservation], int]) -> int:
         """Return by how much a node's counter has increased since before the fault; 0 if it was reset meanwhile."""
@@ -84,8 +84,8 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
         """Return a short description, such as `n3 from n1, n2`."""
 
     @abstractmethod
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool] | None:
-        """Inject the fault. Return whether it took effect on each node, if the environment can tell.
+    async def apply(self, environment: FaultActions) -> Mapping[Node, object] | None:
+        """Inject the fault. Return whether, or how, it took effect on each node, if the environment can tell.
 
         Raises `EnvironmentFailure`, or `NoTargetError` if there turned out to be nothing to do and so nothing to undo.
         """
@@ -93,6 +93,10 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
     @abstractmethod
     async def undo(self, environment: FaultActions) -> None:
         """Undo the fault, even if it was applied only in part or not at all. Raises `EnvironmentFailure`."""
+
+    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
+        """Describe what `undo` is still doing in the background, if anything. Raises `EnvironmentFailure` on failure."""
+        return None
 
     @abstractmethod
     def evidence(self, observed: Observations) -> Evidence | None:

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator import After, Generator, Step, Synchronize, nemesis, operations, phases
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type, sort_fault_names
+from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.record import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -30,7 +31,7 @@ from splitbrain.harness.nemesis.record import (
     stop_operation,
 )
 from splitbrain.harness.nemesis.select_faults import RecurringFault
-from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS, SOURCE
 
 MAX_EXTENSION_S: Final = 10.0
 """How much longer a fault without evidence may stay active, giving other faults time to end and a leader to be elected.
@@ -74,11 +75,15 @@ ENDLESS: Final = Deadlines(_NEVER_NS, _NEVER_NS, int(MAX_EXTENSION_S * 1e9))
 
 
 def random_request(fault: RecurringFault, random: Random) -> dict[str, str | float]:
-    """Return a request with the user's options, and a weighted random option for every other choice."""
+    """Return a request with the user's options, and a weighted random option for every other choice.
+
+    A fault that a log line triggers targets the node that logged it, unless the user chose a target.
+    """
     chosen_options = {
         choice: _choose_option(fault, choice, options, random) for choice, options in fault.fault.choices.items()
     }
-    return {**chosen_options, **fault.given}
+    aim = fault.fault.aim()
+    return {**chosen_options, **({aim: SOURCE} if aim and ON in fault.given else {}), **fault.given}
 
 
 def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int], random: Random) -> str:
@@ -177,7 +182,7 @@ class Cycle(Struct, frozen=True):
         return replace(self, is_on=True, next_ns=next_ns, unproved_until_ns=until_ns, has_begun=True)
 
 
-def _build_cycle(fault: RecurringFault) -> Cycle:
+def build_cycle(fault: RecurringFault) -> Cycle:
     """Return the cycle of a fault, with mean on and off times derived from its interval, pace and rarity."""
     on_intervals, off_intervals = fault.fault.pace
     period = (on_intervals + off_intervals) * fault.rarity
@@ -247,7 +252,7 @@ def fault_generator(faults: Sequence[RecurringFault], limit_s: float | None = No
     """
     share, half_s = 1 / (len(faults) + 1), math.inf if limit_s is None else limit_s / 2
     first_s = tuple(min(fault.interval_s, half_s) * share * (position + 1) for position, fault in enumerate(faults))
-    return Interleaved(tuple(map(_build_cycle, faults)), first_s, limit_s)
+    return Interleaved(tuple(map(build_cycle, faults)), first_s, limit_s)
 
 
 class UntilProved(Struct, frozen=True):
@@ -321,7 +326,7 @@ def final_generator(faults: Sequence[RecurringFault]) -> Generator:
 
     The order does not depend on how the faults were requested, so that a recorded schedule reproduces its run.
     """
-    kinds = [*FAULTS]
+    kinds = sort_fault_names(fault.fault.name for fault in faults)
     in_order = sorted(faults, key=lambda fault: (fault.fault.needs_majority, kinds.index(fault.fault.name)))
     return operations(Template(stop_operation(fault.fault.name)) for fault in in_order)
 
@@ -335,5 +340,5 @@ def lasting_generator(faults: Sequence[RecurringFault], random: Random) -> Gener
 
 def closing_generator(names: Sequence[str]) -> Generator:
     """Return a generator that starts the `Fault.closing` requests of the named faults together, and then stops them."""
-    starts = operations(Template(start_operation(name), value=FAULTS[name].closing) for name in names)
+    starts = operations(Template(start_operation(name), value=fault_type(name).closing) for name in names)
     return phases(starts, After(_CLOSING_S, operations(Template(stop_operation(name)) for name in names)))

@@ -9,8 +9,8 @@ import msgspec
 
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis import FAULTS, fault_type
+from splitbrain.harness.nemesis.fault import ON, Fault
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_spec
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 
@@ -40,6 +40,11 @@ class RecurringFault(msgspec.Struct, frozen=True):
     injections to leave this to chance.
     """
 
+    @property
+    def has_trigger(self) -> bool:
+        """Whether the fault waits for a trace event or a log line, instead of following the clock."""
+        return self.fault.has_trigger(self.given)
+
 
 # -- support in an environment -----------------------------------------------------------------------------------------
 
@@ -62,11 +67,14 @@ def select_possible_faults(
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}
     for spec in specs:
-        if FAULTS[spec.name].is_triggered and not has_trace:
+        if fault_type(spec.name).is_triggered and not has_trace:
             skipped[spec.name] = "the nodes write no Raft traces"
             if spec.named:
                 raise UsageError(f"--nemesis {spec.name}: not possible: {skipped[spec.name]}")
             continue
+        if ON in spec.given and (Capability.LOGS in obstacles or Capability.LOGS not in capabilities):
+            reason = obstacles.get(Capability.LOGS, "simulated nodes write no logs; use the fault `events` there")
+            raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
         needed = _required_capabilities(spec)
         lacking = {
             kind: obstacles.get(capability, f"{environment} lacks {capability} here")
@@ -85,7 +93,7 @@ def select_possible_faults(
             periodic = sum(fault.is_in_all and not fault.is_triggered for fault in FAULTS.values())
             rarity = 1.0 if spec.named else max(1.0, periodic / _MAX_FULL_RATE_FAULTS)
             fault = RecurringFault(
-                FAULTS[spec.name], spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
+                fault_type(spec.name), spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )
             faults.append(fault)
     return tuple(faults), skipped
@@ -93,7 +101,7 @@ def select_possible_faults(
 
 def is_skipped(name: str, skipped: Collection[str]) -> bool:
     """Return whether `select_possible_faults` skipped every kind of the named fault."""
-    return name in skipped or all(_format_label(name, kind) in skipped for kind in FAULTS[name].capabilities())
+    return name in skipped or all(_format_label(name, kind) in skipped for kind in fault_type(name).capabilities())
 
 
 def _format_label(name: str, kind: str) -> str:
@@ -106,7 +114,7 @@ def _required_capabilities(spec: NemesisSpec) -> Mapping[str, Capability]:
     If the spec combines its kind with a parameter of another kind, that other kind is included.
     """
     requested_kind = spec.given.get("kind")
-    needed = FAULTS[spec.name].capabilities()
+    needed = fault_type(spec.name).capabilities()
     return {
         kind: capability for kind, capability in needed.items() if requested_kind in (None, kind) or kind in spec.given
     }

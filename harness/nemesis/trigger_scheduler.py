@@ -1,7 +1,7 @@
-"""Schedules the triggered faults of `events`, one at a time, concurrently with all other faults.
+"""Schedules the faults that trace events (`events`) or log lines (`on=`) trigger, concurrently with all other faults.
 
 The other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
-fault on that thread would miss the events of that election.
+fault on that thread would miss the events of that election. So each type of triggered fault has a task of its own.
 """
 
 from __future__ import annotations
@@ -11,17 +11,22 @@ from contextlib import closing
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future
-from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
+from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.faults.trace_triggered import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
-from splitbrain.harness.nemesis.random_schedule import Deadlines, random_request
+from splitbrain.harness.nemesis.log_watcher import LogWatcher
+from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.record import Continued, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault
+from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.trace_watcher import TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _TRIGGER_TIMEOUT_S = 2.0
-"""How long a scheduled triggered fault waits for its trace event."""
+"""How long a scheduled triggered fault waits for its trace event or its log line."""
+
+_EARLY_LINE_NS = 1_000_000_000
+"""How much earlier than in the recorded run a log line may come, and still trigger a scheduled fault."""
 
 _MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
@@ -47,19 +52,39 @@ class TriggerScheduler:
         self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
     ) -> None:
         """Await `phase` while injecting triggered faults: those of the schedule if there is one, else at random."""
-        done = self._environment.future()
+        environment, done = self._environment, self._environment.future()
+        triggered = {fault.fault.name: fault for fault in faults if fault.has_trigger and schedule is None}
+        windows = [window for window in schedule or () if window.has_trigger]
+        requests = [*(fault.given for fault in triggered.values()), *(window.asked for window in windows)]
+        logs = LogWatcher(environment, {str(request[ON]) for request in requests if ON in request})
+        remaining = {*triggered, *(window.fault for window in windows)}
 
-        async def inject() -> None:
-            for fault in faults:
-                if fault.fault.is_triggered and schedule is None:
-                    await self._inject_randomly(fault, is_alone=len(faults) == 1)
-            await self._inject_scheduled([window for window in schedule or () if FAULTS[window.fault].is_triggered])
-            _complete_future(done)
+        async def inject(name: str) -> None:
+            if name not in triggered:
+                await self._inject_scheduled([window for window in windows if window.fault == name], logs)
+            elif ON in triggered[name].given:
+                await self._inject_after_lines(triggered[name], logs)
+            else:
+                await self._inject_randomly(triggered[name], is_alone=len(faults) == 1)
+            remaining.remove(name)
+            if not remaining:
+                _complete_future(done)
 
-        with closing(self._watcher):
-            self._environment.spawn(inject())
+        with closing(self._watcher), closing(logs):
+            for name in sorted(remaining):
+                environment.spawn(inject(name))
             await phase
-            await done
+            if remaining:
+                await done
+
+    async def _inject_after_lines(self, fault: RecurringFault, logs: LogWatcher) -> None:
+        """Inject the fault whenever a node logs a matching line while it is not active, for its usual duration."""
+        name, pattern, after_ns = fault.fault.name, str(fault.given[ON]), self._origin_ns
+        while trigger := await logs.wait_for_trigger(pattern, after_ns, self._deadlines.last_begin_ns):
+            after_ns = self._environment.now_ns()
+            completion = await self._nemesis.start(name, random_request(fault, self._random), trigger=trigger)
+            if not isinstance(completion.value, Skipped):
+                await self._stop_after(name, (0.5 + self._random.random()) * build_cycle(fault).on_s)
 
     async def _inject_randomly(self, fault: RecurringFault, is_alone: bool) -> None:
         """Inject the fault after randomly sampled trace events.
@@ -97,19 +122,26 @@ class TriggerScheduler:
             )
             self._watcher.ignore(trigger.kind, self._after_ns(random.random() * policy.cooldown_intervals * interval_s))
 
-    async def _inject_scheduled(self, windows: Sequence[FaultWindow]) -> None:
-        """Inject faults at their scheduled times. An unresolved fault first waits for its event, and keeps its
-        duration.
+    async def _inject_scheduled(self, windows: Sequence[FaultWindow], logs: LogWatcher) -> None:
+        """Inject faults at their scheduled times, for their scheduled durations.
+
+        A fault with a log pattern waits for a line around that time, and an unresolved one for its trace event.
         """
         for window in sorted(windows, key=lambda window: window.begin_ns):
-            begin_ns, trigger = self._origin_ns + window.begin_ns, None
-            if not await self._sleep_until(begin_ns):
+            begin_ns, trigger, resolved = self._origin_ns + window.begin_ns, None, window.resolved
+            if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if ON in window.asked else 0)):
                 return
-            if window.resolved is None:
+            if ON in window.asked:
+                until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
+                trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
+                begin_ns = self._environment.now_ns()
+                if trigger is not None and SOURCE in window.asked.values():
+                    resolved = None  # this time, another node may have logged the line
+            elif resolved is None:
                 until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
                 trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
                 begin_ns = self._environment.now_ns()
-            await self._nemesis.start(window.fault, window.asked, window.resolved, trigger)
+            await self._nemesis.start(window.fault, window.asked, resolved, trigger)
             if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
                 await self._nemesis.stop(window.fault)
 

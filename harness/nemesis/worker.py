@@ -15,7 +15,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Runtime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.controller import Announce, FaultController
 from splitbrain.harness.nemesis.faults_from_history import extract_request
 from splitbrain.harness.nemesis.record import (
@@ -32,7 +32,7 @@ from splitbrain.harness.nemesis.targets import Trigger
 
 _POLL_S = 0.1
 _PENDING_UNDO_TIMEOUT_S = 10.0
-"""How long a scheduled fault waits for the previous fault of its type to be fully undone."""
+"""How long a scheduled fault waits for the cluster to complete the undo of the previous fault of its type."""
 
 
 class Nemesis:
@@ -68,11 +68,12 @@ class Nemesis:
 
         If an earlier fault of this type is only lifted, wait for all pending undos, and skip this one on a timeout.
         """
-        if name in self._pending_undos and (remains := await self.settle(_PENDING_UNDO_TIMEOUT_S)):
+        limit_s = _PENDING_UNDO_TIMEOUT_S if fault_type(name).needs_majority else _POLL_S
+        if name in self._pending_undos and (remains := await self.settle(limit_s)):
             return Completion("info", value=Skipped(asked, remains))
         fault, recorded = (
-            FAULTS[name].from_request(asked),
-            None if resolved is None else FAULTS[name].decode_injection(resolved),
+            fault_type(name).from_request(asked),
+            None if resolved is None else fault_type(name).decode_injection(resolved),
         )
 
         async def begin(announce: Announce) -> FaultOutcome:

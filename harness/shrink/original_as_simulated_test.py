@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.build_replay_test import build_replay_test
@@ -110,4 +110,4 @@ def _to_simulated_test(artefact: Artefact) -> Test:
 
 
 def _can_be_simulated(window: FaultWindow) -> bool:
-    return FAULTS[window.fault].capabilities()[str(window.asked.get("kind", ""))] in SimEnvironment.capabilities
+    return fault_type(window.fault).capabilities()[str(window.asked.get("kind", ""))] in SimEnvironment.capabilities

@@ -50,6 +50,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             *(Capability.PARTITION, Capability.CLIENTS),
             *(Capability.PACKET_LOSS, Capability.PACKET_QUEUE, Capability.PACKET_DUPLICATE),
             *(Capability.KILL, Capability.PAUSE, Capability.MEMORY),
+            *(Capability.CUSTOM, Capability.LOGS),
         }
     )
 

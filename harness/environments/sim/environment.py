@@ -50,7 +50,7 @@ class SimEnvironment(SimRuntime, Environment):
     """
 
     name: ClassVar[str] = "sim"
-    capabilities = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA}
+    capabilities = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.CUSTOM, Capability.LOGS}
 
     def __init__(
         self,

@@ -130,7 +130,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     injection = ChangedMembers
     seen_in_status = True
     holds_nodes = True
-    needs_majority = True
+    needs_majority = is_undone_in_background = True
     needs_peers = True
     pace = (0.5, 1.0)
 

@@ -9,10 +9,10 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
 from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.grudges import SHAPES, describe
+from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, split_one
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, ClusterView, NoTargetError
+from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE, ClusterView, NoTargetError
 
 
 class Partition(Injection, frozen=True):
@@ -117,6 +117,8 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
 
         For `_LEADER_LINK_SHAPES`, raises `NoTargetError` if traffic was measured and no such grudge is found.
         """
+        if self.shape == SOURCE:
+            return complete_grudge(split_one(view.nodes, view.source))
         random_grudge = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
         if view.active_links is None:
             return random_grudge()

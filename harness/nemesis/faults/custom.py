@@ -1,0 +1,90 @@
+"""Custom faults, which an adapter defines (`systems.custom_fault`).
+
+The nemesis knows only their names. So a stored run can be read without the adapter, whose code is never run unasked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache
+from random import Random
+
+from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.record import Evidence
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+
+_ABANDONED_STOP_S = 10.0
+"""How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""
+
+
+class CustomInjection(Injection, frozen=True):
+    name: str
+
+    def describe(self) -> str:
+        return ", ".join(self.nodes)
+
+    async def apply(self, environment: FaultActions) -> Mapping[Node, object]:
+        return await environment.on_all(self.nodes, lambda node: environment.custom_faults.start(self.name, node))
+
+    async def undo(self, environment: FaultActions) -> None:
+        for node in self.nodes:
+            environment.custom_faults.stop(self.name, node)
+
+    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
+        return environment.custom_faults.find_unfinished_stop(self.name)
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        return {"returned": observed.hit} if observed.hit else None
+
+    def remains(self, observed: Observations) -> str | None:
+        return None
+
+
+class CustomFault(NodeFault, frozen=True, kw_only=True):
+    """Custom faults do not hold their nodes: killing a node during a compaction, say, is what they are for."""
+
+    about = "calls `start` and `stop` of a fault that the adapter defines"
+    proof = "what `start` returned"
+    capability = Capability.CUSTOM
+    choices = {"target": TARGET_WEIGHTS}
+    injection = CustomInjection
+    is_in_all = False
+    needs_ready_nodes = is_undone_in_background = True
+
+    @classmethod
+    def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
+        return super().decode_injection({**resolved, "name": cls.name})
+
+    def resolve(self, view: ClusterView, random: Random) -> CustomInjection:
+        """Choose among the nodes that report their status. At others, `start` would most likely fail."""
+        return CustomInjection(choose_nodes(self.target, view.only_responding, random), self.name)
+
+
+@cache
+def custom_fault_type(fault_name: str) -> type[CustomFault]:
+    """Return the type of the custom fault with this name."""
+
+    class NamedFault(CustomFault, frozen=True, kw_only=True):
+        name = fault_name
+
+    return NamedFault
+
+
+async def stop_abandoned_faults(environment: Environment) -> None:
+    """Stop the custom faults of a run that ends early, and report those that cannot be stopped.
+
+    Removing the nodes undoes built-in faults, but a custom fault may outlive the run. Its `stop` probably needs to
+    reach the node, so the faults that would prevent that are undone first.
+    """
+    if Capability.CUSTOM not in environment.capabilities or not (nodes := environment.custom_faults.affected_nodes):
+        return
+    with suppress(EnvironmentFailure):  # `stop` may work all the same
+        await environment.cut_clients(())
+        await environment.on_all(nodes, environment.resume)
+        await environment.on_all(nodes, environment.start)
+    for name, error in (await environment.custom_faults.finish(_ABANDONED_STOP_S)).items():
+        environment.say(f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}")

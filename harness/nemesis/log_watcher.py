@@ -1,0 +1,48 @@
+"""Follows the logs of the nodes for the faults that a line triggers, such as `kill:on=compaction`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from splitbrain.harness.environments.base import FaultActions, Future, Node
+from splitbrain.harness.nemesis.targets import Trigger
+
+_STALE_NS = 500_000_000
+"""A line triggers a fault for this long. Ending a fault takes a moment, in which a restarted node may log the next."""
+
+
+class LogWatcher:
+    """Watches for the lines that match a set of patterns, from its creation until `close`."""
+
+    def __init__(self, environment: FaultActions, patterns: Collection[str]) -> None:
+        self._environment = environment
+        self._latest: dict[str, tuple[Node, str, int]] = {}
+        """The last match of each pattern: the node, the line, and when it arrived."""
+        self._waiters: list[Future[None]] = []
+        environment.follow_logs(patterns, self._on_match)
+
+    async def wait_for_trigger(self, pattern: str, after_ns: int, until_ns: int) -> Trigger | None:
+        """Wait for a fresh line that matches the pattern and arrived later than `after_ns`. None at the deadline."""
+        environment = self._environment
+        environment.call_at(until_ns, self._wake)
+        while (now_ns := environment.now_ns()) < until_ns:
+            node, line, time_ns = self._latest.get(pattern, ("", "", -1))
+            if time_ns > max(after_ns, now_ns - _STALE_NS):
+                return Trigger(node, pattern, (now_ns - time_ns) / 1e6, line=line)
+            self._waiters.append(waiter := environment.future())
+            await waiter
+        return None
+
+    def close(self) -> None:
+        """Unsubscribe from the logs."""
+        self._environment.follow_logs((), self._on_match)
+
+    def _on_match(self, node: Node, pattern: str, line: str) -> None:
+        self._latest[pattern] = (node, line, self._environment.now_ns())
+        self._wake()
+
+    def _wake(self) -> None:
+        waiters, self._waiters = self._waiters, []
+        for waiter in waiters:
+            if not waiter.done():  # it may have been cancelled
+                waiter.set_result(None)

@@ -1,0 +1,101 @@
+"""The base class of the faults that an adapter defines, which users know as `splitbrain.Fault`.
+
+`nemesis.faults.custom` schedules them like built-in faults, and `environments.custom_fault_calls` calls their methods.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+
+if TYPE_CHECKING:
+    from splitbrain.harness.environments.node_location import NodeLocation
+    from splitbrain.harness.systems.base import System
+
+FAULT_NAME: Final = r"[A-Za-z][A-Za-z0-9_-]{0,39}"
+"""The names that custom faults may have."""
+
+
+class Fault:
+    """A custom fault. List the class, or an instance, in `System.faults`. Each run makes its own instance or copy.
+
+    The methods are called in a thread, once for each node that the fault targets. They may be coroutines.
+    """
+
+    name: str
+    """The name in `--nemesis` and in the history. Defaults to the class name: `flush-cache` for `FlushCache`."""
+    timeout_s: float = 30.0
+    """How long one call of `start` or `stop` may take."""
+    system: System
+    """The adapter of the run, for example to read its `tuning`."""
+
+    def __init_subclass__(cls) -> None:
+        """Default `name` to the class name."""
+        if "name" not in vars(cls):
+            cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        """Inject the fault at `node`, one of `nodes`, and return evidence that it took effect, such as a response.
+
+        If this raises an exception or returns None or False, there is no evidence, and the run is inconclusive.
+        """
+        raise NotImplementedError
+
+    def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        """Undo the fault at `node`. The default does nothing, and the result is ignored.
+
+        It is called after every call of `start`, even one that failed, and is retried if it raises an exception.
+        """
+        return None
+
+
+def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] | Fault]:
+    """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
+    declared: object = system.faults
+    entries = list(declared) if isinstance(declared, list | tuple) else [declared]
+    if not any(_is_fault(entry) or hasattr(entry, "start") for entry in entries):
+        return {}  # an older adapter may use the attribute for something else
+    faults: dict[str, type[Fault] | Fault] = {}
+    for entry in entries:
+        if (problem := _find_problem(entry)) is not None:
+            raise UsageError(f"--system {system.name}: `faults`: {problem}")
+        if entry.name in faults:
+            raise UsageError(f"--system {system.name}: `faults`: two faults are named {entry.name}")
+        faults[entry.name] = entry
+    return faults
+
+
+def _is_fault(entry: object) -> bool:
+    return issubclass(entry if isinstance(entry, type) else type(entry), Fault)
+
+
+def _find_problem(entry: type[Fault] | Fault) -> str | None:
+    """Return why an entry of `System.faults` cannot be used, or None if it can."""
+    cls = entry if isinstance(entry, type) else type(entry)
+    if not _is_fault(entry):
+        return f"{short(repr(entry))} is not a subclass of splitbrain.Fault"
+    if cls.start is Fault.start:
+        return f"{cls.__name__} has no method `start`"
+    if not isinstance(entry.name, str) or not re.fullmatch(FAULT_NAME, entry.name):
+        return f"the name {short(repr(entry.name))} must be a letter and up to 39 letters, digits, `-` or `_`"
+    if not isinstance(entry.timeout_s, int | float) or not entry.timeout_s > 0:
+        return f"`timeout_s` of {entry.name} must be a number of seconds greater than 0"
+    return None
+
+
+def create_custom_faults(system: System) -> dict[str, Fault]:
+    """Return an instance of each of the system's custom faults, by name. Raises `UsageError`."""
+    faults = {}
+    for name, entry in list_custom_faults(system).items():
+        try:
+            faults[name] = entry() if isinstance(entry, type) else copy.copy(entry)
+        except Exception as error:
+            problem = f"{name} cannot be created: {type(error).__name__}: {short(str(error))}"
+            raise UsageError(f"--system {system.name}: `faults`: {problem}") from error
+        faults[name].system = system
+    return faults
