@@ -232,6 +232,24 @@ class Options(Settings, frozen=True, kw_only=True):
         Option("Average seconds between faults of one kind", axis=True, minimum=MIN_INTERVAL_S, maximum=MAX_SECONDS),
     ] = 5.0
     time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
+    operation_timeout: Annotated[
+        float | None, Option("Seconds that one operation may take; by default 1, or as the adapter sets")
+    ] = None
+    startup_timeout: Annotated[
+        float | None, Option("Seconds that the cluster may take to start; by default 60, or as the adapter sets")
+    ] = None
+    recovery_timeout: Annotated[
+        float | None,
+        Option("Seconds that the cluster may take to recover from faults; by default 60, or as the adapter sets"),
+    ] = None
+    status_timeout: Annotated[
+        float | None,
+        Option("Seconds that a node may take to report its status; by default 0.5, or as the adapter sets"),
+    ] = None
+    close_timeout: Annotated[
+        float | None, Option("Seconds that the clients may take to close; by default 2, or as the adapter sets")
+    ] = None
+    drop_data: Annotated[bool, Option("Delete the nodes' data directories after the run; their logs are kept")] = False
 
 
 def describe_system(system: str, mutant: str | None) -> str:
@@ -265,7 +283,7 @@ OPTIONS: Final[Mapping[str, Option]] = _build_option_table()
 
 def is_omitted(name: str, value: object) -> bool:
     """Return whether command lines and campaign cells omit the option: it is unset, or a setting at its default."""
-    return value is None or (name in Settings.__struct_fields__ and value == OPTIONS[name].default)
+    return value is None or value is False or (name in Settings.__struct_fields__ and value == OPTIONS[name].default)
 
 
 def to_arguments(values: Mapping[str, object]) -> list[str]:

@@ -15,6 +15,8 @@ from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, e
 from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 
 _ESTIMATE_SAMPLE_SIZE = 50
 _GUESSED_OVERHEAD_S = 10.0
@@ -74,7 +76,14 @@ def _load_durations(store: Path, cells: Sequence[Cell]) -> dict[Cell, list[float
 
 
 def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstimate:
-    """Estimate the duration of one run as the median of the earlier `seconds`, or else from the cell's time limit."""
+    """Estimate the duration of one run as the median of the earlier `seconds`, or else from the cell's time limit.
+
+    Whoever raises the startup or the recovery timeout expects the system to need most of the increase.
+    """
     limit = cell.time_limit or 0.0
-    guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else limit + _GUESSED_OVERHEAD_S
+    timeouts = read_timeouts(SYSTEMS.find(cell.system), msgspec.structs.asdict(cell))
+    startup_s = max(timeouts.startup_timeout - DEFAULT_TIMEOUTS.startup_timeout, 0)
+    recovery_s = max(timeouts.recovery_timeout - DEFAULT_TIMEOUTS.recovery_timeout, 0)
+    overhead_s = _GUESSED_OVERHEAD_S + startup_s + recovery_s
+    guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else limit + overhead_s
     return CellEstimate(str(cell), runs, round(median(seconds) if seconds else guess, 3), len(seconds))

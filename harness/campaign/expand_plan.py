@@ -11,6 +11,7 @@ from splitbrain.harness.campaign.plan_schema import NONE, Plan
 from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
+from splitbrain.harness.systems.timeouts import Timeouts
 
 _SEED_BITS = 31
 
@@ -37,7 +38,9 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
         options["rate"] = plan.sim_rate
     return Cell(
         **{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]},
+        **{name: getattr(plan, f"{name}_s") for name in Timeouts._fields},
         time_limit=plan.time_limit_s,
+        drop_data=plan.drop_data,
     )
 
 

@@ -20,6 +20,8 @@ from pydantic import (
     GetCoreSchemaHandler,
     GetJsonSchemaHandler,
     PositiveInt,
+    StrictBool,
+    ValidationInfo,
     create_model,
     field_validator,
     model_validator,
@@ -136,8 +138,10 @@ class _StrictModel(BaseModel):
 
     @field_validator("*", mode="before")
     @classmethod
-    def _reject_booleans(cls, value: object) -> object:
+    def _reject_booleans(cls, value: object, field: ValidationInfo) -> object:
         """Refuse true and false, which pydantic would accept as numbers."""
+        if cls.model_fields[str(field.field_name)].annotation is bool:
+            return value
         boolean = next(
             (item for item in (value if isinstance(value, list) else [value]) if isinstance(item, bool)), None
         )
@@ -227,7 +231,7 @@ class Budget(_StrictModel):
 
 
 class Limits(_StrictModel):
-    """The limits of each run. `wall_s` defaults to the time limit of the test plus five minutes."""
+    """The limits of each run. `wall_s` defaults to the time limit plus five minutes, and more for a slow system."""
 
     wall_s: Duration | None = None
     memory_mb: Annotated[int, Field(ge=256, le=1 << 30)] = 8192
@@ -293,6 +297,14 @@ class Plan(_StrictModel):
     sim_rate: Literal["mixed"] | None = None
     """The rate of simulated cells, while `axes.rate` is at its default."""
     time_limit_s: Duration = Options().time_limit
+    operation_timeout_s: Duration | None = None
+    """This timeout and the following four override the attributes of the same name in the adapter."""
+    startup_timeout_s: Duration | None = None
+    recovery_timeout_s: Duration | None = None
+    status_timeout_s: Duration | None = None
+    close_timeout_s: Duration | None = None
+    drop_data: StrictBool = False
+    """Whether to delete the nodes' data directories after each run."""
     budget: Budget = Budget()
     limits: Limits = Limits()
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1
@@ -351,7 +363,6 @@ class Plan(_StrictModel):
         """The number of parallel runs: `jobs`, or 1 with existing hosts, which runs cannot share."""
         return 1 if self.uses_existing_hosts else self.jobs
 
-    @property
-    def run_wall_s(self) -> float:
-        """The wall-clock limit of each run, in seconds."""
-        return self.limits.wall_s or self.time_limit_s + 300.0
+    def choose_run_wall_s(self, added_wait_s: float) -> float:
+        """Return the wall-clock limit of a run that may wait `added_wait_s` longer than usual for its system."""
+        return self.limits.wall_s or self.time_limit_s + 300.0 + added_wait_s

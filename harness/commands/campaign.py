@@ -30,6 +30,8 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
+from splitbrain.harness.options import OPTIONS
+from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
@@ -46,6 +48,12 @@ class PlanOptions:
     hosts: Annotated[str | None, Flag(help="Hosts for --env ssh or attach, as a file or a list.")] = None
     seeds: Annotated[str | None, Flag(help="Seeds for each combination: 100, 1..100, or fresh:20.")] = None
     time_limit: Annotated[float | None, Flag(help="Seconds of operations and faults in each run.")] = None
+    operation_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['operation_timeout'].help}.")] = None
+    startup_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['startup_timeout'].help}.")] = None
+    recovery_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['recovery_timeout'].help}.")] = None
+    status_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['status_timeout'].help}.")] = None
+    close_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['close_timeout'].help}.")] = None
+    drop_data: Annotated[bool, Flag("--drop-data", help=f"{OPTIONS['drop_data'].help}.")] = False
     jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
     wall: Annotated[float | None, Flag(help="Start no more runs after this many seconds.")] = None
     runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
@@ -65,6 +73,8 @@ class PlanOptions:
             hosts=self.hosts,
             seeds=None if self.seeds is None else parse_seeds(self.seeds),
             time_limit_s=self.time_limit,
+            **{f"{name}_s": getattr(self, name) for name in Timeouts._fields},
+            drop_data=self.drop_data or None,
             jobs=self.jobs,
             budget=_drop_unset(wall_s=self.wall, runs=self.runs),
             limits=_drop_unset(wall_s=self.run_wall, memory_mb=self.memory),

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+import shutil
+from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Annotated, Any
 
 from click.exceptions import Exit
@@ -19,16 +20,19 @@ from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.errors import UsageError
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.build_and_run import ignore_proxies
+from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
 from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import define
+from splitbrain.harness.test import Test, define
 
-_EXCLUDED_OPTIONS = ("system", "mutant", "nemesis", "concurrency", "rate", "interval", "time_limit", "clock")
+_EXCLUDED_OPTIONS = (
+    *("system", "mutant", "nemesis", "concurrency", "rate"),
+    *("interval", "time_limit", "clock", "drop_data"),
+)
 """The options of `splitbrain run` that are irrelevant to a smoke test."""
 _NODES = 3
 _CLIENTS = 6
@@ -74,24 +78,50 @@ def try_command(
             mark = f"{finding.outcome.label}: "
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
-    with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
-        directory = RunDirectory(Path(scratch), Path(scratch))
-        adapter = system_class(tuning=system_class.parse_tuning(test.tuning))
-        findings = run_smoke_test(
-            test,
-            choose_environment.create_environment(test, adapter, directory.path, terminal.say),
-            adapter,
-            directory,
-            print_finding,
-        )
+    findings, logs = _run_in_scratch_directory(test, terminal, print_finding)
     code = _choose_exit_code(findings)
     if json:
-        terminal.document({"system": system_class.name, "right": code == exit_codes.VALID, "steps": findings})
+        is_right = code == exit_codes.VALID
+        terminal.document({"system": system_class.name, "right": is_right, "steps": findings, "logs": logs})
     else:
-        shared = ("env", "nodes", "workload", "system", "tuning")
-        words = options_table.to_arguments({name: getattr(test_options, name) for name in shared})
+        shared = {name: getattr(test_options, name) for name in ("env", "nodes", "workload", "system", "tuning")}
+        words = options_table.to_arguments(shared | test.timeout_options)
+        terminal.lines([f"{'log':{_NAME_WIDTH}} {log}" for log in logs])
         terminal.lines([_format_conclusion(findings, shlex.join(["splitbrain", "run", *words]))])
     raise Exit(code)
+
+
+def _run_in_scratch_directory(
+    test: Test, terminal: Terminal, on_result: Callable[[Finding], None]
+) -> tuple[Sequence[Finding], list[str]]:
+    """Run the smoke test. Return its findings and, if a step failed, the paths of copies of the nodes' logs."""
+    system_class = SYSTEMS.find(test.system)
+    adapter = system_class(tuning=system_class.parse_tuning(test.tuning))
+    test = settle_timeouts(test, adapter)
+    with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
+        directory = RunDirectory(Path(scratch), Path(scratch))
+        environment = choose_environment.create_environment(test, adapter, directory.path, terminal.say)
+        logs = [Path(node, Path(log).name) for node in test.nodes for log in adapter.logs]
+        try:
+            findings = run_smoke_test(test, environment, adapter, directory, on_result)
+        except EnvironmentFailure:
+            for log in _keep_logs(directory.path, logs):
+                terminal.say(f"log: {log}")
+            raise
+        has_failed = _choose_exit_code(findings) == exit_codes.INVALID
+        return findings, _keep_logs(directory.path, logs) if has_failed else []
+
+
+def _keep_logs(scratch: Path, logs: Sequence[Path]) -> list[str]:
+    """Copy those of the logs that exist to a new temporary directory, which stays. Return the paths of the copies."""
+    existing = [log for log in logs if (scratch / log).is_file()]
+    if not existing:
+        return []
+    kept = Path(mkdtemp(prefix="splitbrain-logs-"))
+    for log in existing:
+        (kept / log.parent).mkdir(exist_ok=True)
+        shutil.copyfile(scratch / log, kept / log)
+    return [str(kept / log) for log in existing]
 
 
 def _choose_real_environment(name: str, has_image: bool) -> str:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run import choose_environment
@@ -15,6 +16,8 @@ from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
 
 
@@ -40,9 +43,29 @@ def run_test(
     if test.tuning == RANDOM_TUNING:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = system_class(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
+    test = settle_timeouts(test, system)
     environment = choose_environment.create_environment(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)
+
+
+def settle_timeouts(test: Test, system: System) -> Test:
+    """Give the test and the new system the same timeouts, and return the test. Raises `UsageError`.
+
+    The test's values apply, except those that no option overrides and that the instance sets differently from its
+    class, in `__init__` or with a property.
+    """
+    of_class, of_instance = read_timeouts(type(system))._asdict(), read_timeouts(system)._asdict()
+    own = {name: value for name, value in of_instance.items() if value != of_class[name]}
+    timeouts = test.timeouts._replace(**own | test.timeout_options)
+    for name, value in timeouts._asdict().items():
+        if value != of_instance[name]:
+            try:
+                setattr(system, f"{name}_s", value)
+            except AttributeError:
+                problem = f"{name}_s is a read-only property, so it cannot be set to {value:g}"
+                raise UsageError(f"--system {system.name}: {problem}; assign it in `__init__` instead") from None
+    return test.with_timeouts(timeouts)
 
 
 def ignore_proxies() -> None:

@@ -17,6 +17,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.client_error_counts import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.run.cluster_stalls import find_first_stall
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.liveness_violations import (
@@ -28,6 +29,7 @@ from splitbrain.harness.run.liveness_violations import (
 )
 from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation_records import LivenessViolation, broken_invariants
+from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -61,9 +63,10 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {findings.interference}")
     if (findings.unrecovered or findings.unserved) and not has_served_before_faults(events):
         problem = findings.unrecovered or f"{len(findings.unserved or ())} keys were not served"
-        return Check(Verdict.UNKNOWN, f"the cluster never served a client before the first fault: {problem}")
+        return Check(Verdict.UNKNOWN, _describe_never_served(test, problem, events))
     if findings.unserved and not findings.unrecovered and (failed := find_never_answered(events)):
-        return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; last error: {failed.error}")
+        last_error = describe_last_error(failed.error, test.operation_timeout_s)
+        return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; {last_error}")
     limit_s = test.recovery_limit_s
     if findings.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
         cause = "all clients may belong to nodes that the lasting fault has cut off"
@@ -77,11 +80,28 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
     if findings.unrecovered is not None:
         return _build_liveness_check(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last_event))
     if findings.unserved:
-        return _build_liveness_check(unserved_violation(findings.unserved, limit_s, last_event))
+        violation = unserved_violation(findings.unserved, limit_s, last_event)
+        return _build_liveness_check(violation, detail=_describe_final_timeouts(test, events))
     workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
-    if stall_limit_s is not None and (stall := find_first_stall(events, workload.reads, stall_limit_s)):
-        return _build_liveness_check(stall_violation(stall, stall_limit_s))
+    if stall_limit_s is not None:
+        # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
+        stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        if stall := find_first_stall(events, workload.reads, stall_limit_s):
+            return _build_liveness_check(stall_violation(stall, stall_limit_s))
     return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
+
+
+def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:
+    """Return the reason for a cluster that answered no client before the first fault, and did not recover either."""
+    reason = f"the cluster never served a client before the first fault: {problem}"
+    error = find_last_error(events)
+    return reason if error is None else f"{reason}; {describe_last_error(error, test.operation_timeout_s)}"
+
+
+def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:
+    """Return a hint at the operation timeout if the last of the final operations timed out, else an empty string."""
+    error = find_last_error(events)
+    return describe_last_error(error, test.operation_timeout_s) if is_timeout_error(error) else ""
 
 
 def check_exits(exits: Sequence[Exit]) -> Check:
@@ -101,5 +121,5 @@ def add_lease_caveat(check: Check) -> Check:
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _build_liveness_check(*failures: LivenessViolation) -> Check:
-    return failed_check([Failure(failure.sentence, "", failure) for failure in failures])
+def _build_liveness_check(*failures: LivenessViolation, detail: str = "") -> Check:
+    return failed_check([Failure(failure.sentence, detail, failure) for failure in failures])

@@ -13,6 +13,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.nemesis.record import describe_missed_processes, unproved_nodes
 from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.client_error_counts import describe_last_error
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
@@ -41,7 +42,8 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Chec
     for f, count in attempts.items():
         if f not in answered:
             errors = (event.error for event in reversed(events) if event.f == f and isinstance(event.error, str))
-            return Check(Verdict.UNKNOWN, f"no {f} succeeded in {count} attempts; last error: {next(errors, 'none')}")
+            last_error = describe_last_error(next(errors, "none"), test.operation_timeout_s)
+            return Check(Verdict.UNKNOWN, f"no {f} succeeded in {count} attempts; {last_error}")
     blocking_text = " and ".join(f"`{name}` for {seconds * 1e3:.0f} ms" for name, seconds in blocking.methods.items())
     if blocking_text and not blocking.apart:
         cause = f"a method of the client blocks the event loop that all clients share: {blocking_text}"

@@ -21,10 +21,11 @@ from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
 from splitbrain.harness.workloads.rate_and_worker_groups import MIN_WRITERS
 
-_FIELDS_RESET_TO_DEFAULT = ("operation_timeout_s", "recovery_limit_s", "check_limit_s")
+_FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
 
 
 class Original(msgspec.Struct, frozen=True):
@@ -106,6 +107,7 @@ def _to_simulated_test(artefact: Artefact) -> Test:
     defaults = {
         field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIELDS_RESET_TO_DEFAULT
     }
+    test = test.with_timeouts(Timeouts(**test.timeout_options))
     return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
 
 

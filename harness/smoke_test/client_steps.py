@@ -14,17 +14,18 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.run.client_error_counts import is_timeout_error
 from splitbrain.harness.run.coverage_checks import count_overlaps
-from splitbrain.harness.smoke_test.shared_cluster import CALL_TIMEOUT_S, Fixture, short_repr, without_version
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, short_repr, without_version
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
+from splitbrain.harness.systems.timeouts import describe_setting
 from splitbrain.harness.systems.user_client_wrapper import UserClient
 from splitbrain.harness.workloads import WORKLOADS
 
 _ROUNDS = 3
 _REREAD_DELAY_S = 1.0
-_CLOSE_TIMEOUT_S = 2.0
 _CHECK_BUDGET_S = 5.0
 _CONCURRENCY_HINT = "with concurrent clients (do they share a connection?)"
 _MAX_ERROR_SHARE = 0.1
@@ -50,7 +51,8 @@ async def check_write(fixture: Fixture) -> str:
     if answer is False:
         raise StepFailed("`write` returned False, which counts as success; raise an exception if a write fails")
     if took_s > limit_s:
-        raise StepFailed(f"`write` took {took_s:.1f} s, but calls time out after {limit_s:g} s in a run")
+        problem = f"`write` took {took_s:.1f} s, but calls time out after {limit_s:g} s in a run"
+        raise StepFailed(f"{problem}; raise {describe_setting('operation_timeout')}")
     return f"a write took {took_s * 1e3:.0f} ms"
 
 
@@ -138,10 +140,10 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     for f, count in Counter(event.f for event in completions).items():
         if not any(event.f == f and is_answer(event) for event in completions):
             last_error = next((event.error for event in reversed(completions) if event.f == f), None)
-            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_CONCURRENCY_HINT}: {last_error}")
+            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_explain_concurrent_error(last_error)}")
     if errors.total() > len(completions) * _MAX_ERROR_SHARE:
         text, count = errors.most_common(1)[0]
-        raise StepFailed(f"{count} of {len(completions)} calls failed {_CONCURRENCY_HINT}: {text}")
+        raise StepFailed(f"{count} of {len(completions)} calls failed {_explain_concurrent_error(text)}")
     workload = fixture.test.new_workload()
     result = workload.check(History.of_events(events), Budget(seconds=_CHECK_BUDGET_S))
     if result.verdict is Verdict.INVALID:
@@ -152,6 +154,12 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
         raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
     calls = f"{len(completions)} calls by {fixture.test.concurrency} concurrent clients"
     return f"{calls} form a valid history; {overlaps} pairs of updates overlapped"
+
+
+def _explain_concurrent_error(error: object) -> str:
+    """Return the end of the message about calls that failed with this error."""
+    hint = f"; if calls are just slow, raise {describe_setting('operation_timeout')}" if is_timeout_error(error) else ""
+    return f"{_CONCURRENCY_HINT}: {error}{hint}"
 
 
 async def check_close(fixture: Fixture) -> str:
@@ -168,7 +176,9 @@ async def check_close(fixture: Fixture) -> str:
     def end(error: BaseException | None) -> None:
         loop.call_soon_threadsafe(_set_result_once, ended, error)
 
-    client = UserClient(lambda: _observe_close(system.client(environment.location(node), nodes), end), CALL_TIMEOUT_S)
+    client = UserClient(
+        lambda: _observe_close(system.client(environment.location(node), nodes), end), fixture.call_timeout_s
+    )
     try:
         await client.open()
         with suppress(Definite, Indefinite, UsageError):  # the `read` step reports these
@@ -178,12 +188,11 @@ async def check_close(fixture: Fixture) -> str:
     finally:
         client.close()
     try:
-        async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+        async with asyncio.timeout(system.close_timeout_s):
             error = await ended
     except TimeoutError:
-        raise StepFailed(
-            f"`close` did not return within {_CLOSE_TIMEOUT_S:g} s; it must not wait for the node"
-        ) from None
+        hint = f"it must not wait for the node, unless you raise {describe_setting('close_timeout')}"
+        raise StepFailed(f"`close` did not return within {system.close_timeout_s:g} s; {hint}") from None
     if isinstance(error, NotApplicable):
         raise error
     if error is not None:

@@ -36,7 +36,7 @@ async def check_data_directory(fixture: Fixture) -> str:
         listeners = (await environment.observe(node)).get(PortUse).listeners
         open_files = [path for listener in listeners if listener.pid for path in _list_writable_files(listener.pid)]
         for path in [*open_files, *_find_files_written_since(fixture.began_s, _find_configured_paths(fixture, node))]:
-            if not path.startswith((environment.location(node).directory, *_NON_DATA_DIRECTORIES)):
+            if not path.startswith((f"{environment.location(node).directory}/", *_NON_DATA_DIRECTORIES)):
                 raise StepFailed(f"{node} writes to {path}, shared with other nodes and later runs; use `node.data`")
     return "nodes write only to their own directories"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple, TypeVar
 
 from splitbrain.harness.agent.measurement_types import Listener, PortUse
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
@@ -13,23 +13,17 @@ from splitbrain.harness.smoke_test.step_exceptions import StepFailed, StepSkippe
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
 from splitbrain.harness.systems.form_and_observe_cluster import MUST_STAY_IN_FOREGROUND, FormError
+from splitbrain.harness.systems.timeouts import describe_setting
 
 T = TypeVar("T")
 
-_START_TIMEOUT_S = 60.0
-_MAX_SILENCE_S = 30.0
-"""Startup is abandoned if no node prints anything new for this long."""
 _CONFIRM_MISTAKE_S = 3.0
 """How long a mistake must persist before it is reported, since a node that is still starting looks much the same."""
-_ELECTION_TIMEOUT_S = 10.0
 _NO_LEADER = "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
 _CHILD_HINT = "start it as a child of `command`"
 _MIN_UPTIME_S = 3.0
 """How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
 _POLL_S = 0.2
-_STATUS_TIMEOUT_S = 0.5
-_PAUSED_CALL_TIMEOUT_S = 1.0
-_RECOVERY_TIMEOUT_S = 15.0
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 
@@ -40,45 +34,59 @@ async def check_start(fixture: Fixture) -> str:
     Joins the nodes into a cluster first, and stores `fixture.ready_ns`.
     """
     began_ns = fixture.environment.now_ns()
-    if problem := await fixture.cluster.form(_START_TIMEOUT_S, _StartupWatcher(fixture).should_give_up):
+    if problem := await fixture.cluster.form(fixture.system.startup_timeout_s, _StartupWatcher(fixture).diagnose):
         raise StepFailed(problem)
     fixture.ready_ns = fixture.environment.now_ns()
     return f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
 
 
+class _Diagnosis(NamedTuple):
+    """Why a cluster is not healthy. `is_bug` means that the adapter's code is wrong, so that waiting cannot help."""
+
+    message: str
+    is_bug: bool = False
+
+
 class _StartupWatcher:
-    """Watches a starting cluster, and decides when to stop waiting for it."""
+    """Watches a starting cluster for mistakes in the adapter.
+
+    A node that listens on other ports, or knows no leader, may just be starting. That is reported
+    only at the startup timeout.
+    """
 
     def __init__(self, fixture: Fixture) -> None:
         self._fixture = fixture
-        self._last_lines: Mapping[Node, str | None] = {}
-        self._last_output_ns = self._mistake_ns = fixture.environment.now_ns()
-        self._mistake: str | None = None
+        self._diagnosis: _Diagnosis | None = None
+        self._since_ns = fixture.environment.now_ns()
+        self._has_mentioned_wait = False
 
-    async def should_give_up(self, problem: str) -> bool:
-        """Return whether the nodes have been silent for too long. Raises `StepFailed` for a mistake in the adapter."""
+    async def diagnose(self, problem: str) -> str | None:
+        """Return why the cluster is not healthy, if more is known than `problem`. Raises `StepFailed` for a bug."""
         environment = self._fixture.environment
-        last_lines = await environment.on_all(environment.nodes, environment.last_log_line)
-        is_bug_in_form = isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS
-        mistake = f"`form` raised {problem}" if is_bug_in_form else await _diagnose_startup(self._fixture)
-        now_ns = environment.now_ns()
-        if last_lines != self._last_lines:
-            self._last_lines, self._last_output_ns = last_lines, now_ns
-        if mistake != self._mistake:
-            self._mistake, self._mistake_ns = mistake, now_ns
-        confirm_s = _ELECTION_TIMEOUT_S if mistake == _NO_LEADER else _CONFIRM_MISTAKE_S
-        if mistake is not None and now_ns - self._mistake_ns > confirm_s * 1e9:
-            raise StepFailed(mistake)
-        return now_ns - self._last_output_ns > _MAX_SILENCE_S * 1e9
+        if isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS:
+            diagnosis: _Diagnosis | None = _Diagnosis(f"`form` raised {problem}", is_bug=True)
+        else:
+            diagnosis = await _diagnose_startup(self._fixture)
+        if diagnosis != self._diagnosis:
+            self._diagnosis, self._since_ns = diagnosis, environment.now_ns()
+        if diagnosis is None:
+            return None
+        if environment.now_ns() - self._since_ns > _CONFIRM_MISTAKE_S * 1e9:
+            if diagnosis.is_bug:
+                raise StepFailed(diagnosis.message)
+            if not self._has_mentioned_wait:
+                self._has_mentioned_wait = True
+                environment.say(f"waiting up to {self._fixture.system.startup_timeout_s:g} s for the nodes to start")
+        return f"{problem}; {diagnosis.message}"
 
 
-async def _diagnose_startup(fixture: Fixture) -> str | None:
-    """Return the mistake in the adapter that keeps the cluster from becoming healthy, or None if none is found."""
+async def _diagnose_startup(fixture: Fixture) -> _Diagnosis | None:
+    """Return what keeps the cluster from becoming healthy, or None if nothing is found."""
     statuses = {}
     for node in fixture.test.nodes:
         answer = await _query_status(fixture, node)
         if isinstance(answer, str):
-            return answer
+            return _Diagnosis(answer, is_bug=True)
         if answer is None:
             return await _diagnose_wrong_address(fixture, node)
         statuses[node] = answer
@@ -86,12 +94,12 @@ async def _diagnose_startup(fixture: Fixture) -> str | None:
     if not fixture.system.has_leader:
         return None
     if not leaders:
-        return _NO_LEADER
+        return _Diagnosis(_NO_LEADER)
     not_following = {node: status.leader for node, status in statuses.items() if status.leader != leaders[0]}
     if len(leaders) == 1 and not_following:
         node, reported = next(iter(not_following.items()))
         hint = f"`NodeStatus.leader` must name the node that leads, here {short_repr(leaders[0])}"
-        return f"{node} reports the leader {short_repr(reported)}: {hint}"
+        return _Diagnosis(f"{node} reports the leader {short_repr(reported)}: {hint}")
     return None
 
 
@@ -103,7 +111,7 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
     nodes = [environment.location(name) for name in environment.nodes]
     try:
         answer = await run_in_thread(
-            "status", lambda: system.status(environment.location(node), nodes), _STATUS_TIMEOUT_S
+            "status", lambda: system.status(environment.location(node), nodes), system.status_timeout_s
         )
     except PROGRAMMING_ERRORS as error:
         return f"`status` raised {type(error).__name__}: {error}{fixture.error_location(error)}"
@@ -114,13 +122,13 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
     return answer
 
 
-async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> str | None:
-    """Return a message if the node listens only on another address or port than the expected one."""
+async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> _Diagnosis | None:
+    """Return a diagnosis if the node listens only on another address or port than the expected one."""
     port_use = (await fixture.environment.observe(node)).get(PortUse)
     if port_use.listeners or not port_use.elsewhere:
         return None
     location = fixture.environment.location(node)
-    return (
+    return _Diagnosis(
         f"{node} listens on {', '.join(port_use.elsewhere)}, but clients need it on {location.address}:{location.port}"
     )
 
@@ -165,8 +173,7 @@ async def check_kill(fixture: Fixture) -> str:
     if survivors := _format_listeners(await _find_listeners(fixture, node)):
         raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
     await environment.start(node)
-    if problem := await fixture.cluster.wait_healthy(_RECOVERY_TIMEOUT_S):
-        raise StepFailed(f"the cluster did not recover after {node} was killed and restarted: {problem}")
+    await _require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()  # the connections to the killed node are broken
     if fixture.last_written is None:
         return f"{node} was killed and restarted"
@@ -178,9 +185,17 @@ async def check_kill(fixture: Fixture) -> str:
     return f"{node} was killed and restarted with its data"
 
 
+async def _require_recovery(fixture: Fixture, fault: str) -> None:
+    """Wait until the cluster is healthy, or raise `StepFailed`. `fault` completes "did not recover after ..."."""
+    limit_s = fixture.system.recovery_timeout_s
+    if problem := await fixture.cluster.wait_healthy(limit_s):
+        hint = f"; if it needs more than {limit_s:g} s, raise {describe_setting('recovery_timeout')}"
+        raise StepFailed(f"the cluster did not recover after {fault}: {problem}{'' if problem.endings else hint}")
+
+
 async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry a failing attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
-    deadline_ns = fixture.environment.now_ns() + int(_RECOVERY_TIMEOUT_S * 1e9)
+    deadline_ns = fixture.environment.now_ns() + int(fixture.system.recovery_timeout_s * 1e9)
     while fixture.environment.now_ns() < deadline_ns:
         try:
             return await attempt()
@@ -220,22 +235,20 @@ async def check_pause(fixture: Fixture) -> str:
         await environment.on_all(nodes, environment.resume)
         if writer is not None:
             writer.close()
-    if problem := await fixture.cluster.wait_healthy(_RECOVERY_TIMEOUT_S):
-        raise StepFailed(f"the cluster did not recover after pausing {_join_names(nodes)}: {problem}")
+    await _require_recovery(fixture, f"pausing {_join_names(nodes)}")
     return f"{_join_names(nodes)} stopped and resumed"
 
 
 async def _open_writer(fixture: Fixture) -> Client:
     """Return a new client that has completed a read, and is therefore connected."""
-    writer = fixture.system.open_client(fixture.environment, fixture.test.nodes[0], _PAUSED_CALL_TIMEOUT_S)
+    limit_s = fixture.test.operation_timeout_s
+    writer = fixture.system.open_client(fixture.environment, fixture.test.nodes[0], limit_s)
     try:
         await writer.open()
         await writer.call("read", fixture.new_key())
     except (Definite, Indefinite) as error:
         writer.close()
-        raise StepFailed(
-            f"a new client failed: `read` {fixture.describe_error(error, _PAUSED_CALL_TIMEOUT_S)}"
-        ) from error
+        raise StepFailed(f"a new client failed: `read` {fixture.describe_error(error, limit_s)}") from error
     return writer
 
 

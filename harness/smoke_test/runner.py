@@ -24,6 +24,7 @@ from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFai
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.abort_on_adapter_bug import BrokenClients
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -79,10 +80,13 @@ STEPS = (
 )
 
 _COMPETE_S = 1.5
+_MAX_COMPETE_S = 60.0
+_SLOW_CALLS_PER_CLIENT = 5
+"""With a longer operation timeout than the default, clients compete long enough for this many calls each."""
 _MIN_NODES_FOR_PACE = 3
 """The workload is paced as for at least this many nodes, so that several clients write to the same key."""
-_FINAL_READS_S = 3.0
-"""The time allowed for the final operations, on which the checks of some workloads depend."""
+_FINAL_ATTEMPTS = 3
+"""How many operation timeouts are allowed for the final operations, on which the checks of some workloads depend."""
 
 
 class SmokeTest(Session):
@@ -155,8 +159,10 @@ class SmokeTest(Session):
         workers = [self._create_worker(thread) for thread in range(self.test.concurrency)]
         driver = self._create_driver(workers)
         pace = replace(self._pace, nodes=max(_MIN_NODES_FOR_PACE, len(self.test.nodes)))
-        await driver.drive(TimeLimit(_COMPETE_S, self._workload.generator(pace)))
-        await self._request_all_keys(driver, self._deadline_ns(_FINAL_READS_S))
+        timeout_s = self.test.operation_timeout_s
+        added_s = _SLOW_CALLS_PER_CLIENT * max(timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        await driver.drive(TimeLimit(min(_COMPETE_S + added_s, _MAX_COMPETE_S), self._workload.generator(pace)))
+        await self._request_all_keys(driver, self._deadline_ns(_FINAL_ATTEMPTS * timeout_s))
         for worker in workers:
             worker.close()
         return self.recorder.events()

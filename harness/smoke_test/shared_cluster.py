@@ -12,11 +12,12 @@ from splitbrain.harness.smoke_test.step_exceptions import StepFailed
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
+from splitbrain.harness.systems.timeouts import describe_setting
 from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult, is_timeout
 from splitbrain.harness.test import Test
 
-CALL_TIMEOUT_S = 3.0
-"""The timeout of client calls in the smoke test. A run allows less, which the `write` step checks."""
+_CALL_MARGIN_S = 2.0
+"""How much longer than in a run a call may take, so that the `write` step can say how slow it is."""
 
 _FIRST_KEY = 1_000_000
 """Lower keys are reserved for the `compete` step."""
@@ -36,6 +37,7 @@ class Fixture:
         self.system = system
         self.cluster = Cluster(environment, system)
         self.run_concurrent_clients = compete
+        self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
         self.ready_ns = 0
         """When the cluster began to serve."""
         self.versions: list[object] = []
@@ -68,7 +70,7 @@ class Fixture:
     async def client(self, node: Node) -> Client:
         """Return the node's client, opening it on first use."""
         if node not in self._clients:
-            self._clients[node] = self.system.open_client(self.environment, node, CALL_TIMEOUT_S)
+            self._clients[node] = self.system.open_client(self.environment, node, self.call_timeout_s)
             await self._clients[node].open()
         return self._clients[node]
 
@@ -78,14 +80,15 @@ class Fixture:
             client.close()
         self._clients.clear()
 
-    def describe_error(self, error: Exception, limit_s: float = CALL_TIMEOUT_S) -> str:
+    def describe_error(self, error: Exception, limit_s: float | None = None) -> str:
         """Describe how a call failed, to follow the method's name in a message, with the line in the user's code."""
         if isinstance(error, UsageError):
             return f"failed: {error}"
         if isinstance(error, UnrecordableResult):
             return f"{error}; return values exactly as they were written"
         if is_timeout(error.__cause__):
-            return f"did not return within {limit_s:g} s; set timeouts on its connections"
+            hint = f"set timeouts on its connections, or raise {describe_setting('operation_timeout')}"
+            return f"did not return within {limit_s or self.call_timeout_s:g} s; {hint}"
         return f"raised {error}{self.error_location(error)}"
 
     def error_location(self, error: BaseException) -> str:

@@ -26,6 +26,12 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     rate: float | Literal["mixed"] | None = None
     interval: float | None = None
     time_limit: float | None = None
+    operation_timeout: float | None = None
+    startup_timeout: float | None = None
+    recovery_timeout: float | None = None
+    status_timeout: float | None = None
+    close_timeout: float | None = None
+    drop_data: bool = False
 
     def to_arguments(self) -> list[str]:
         """Return the command-line arguments that make `splitbrain run` run this cell."""

@@ -16,8 +16,8 @@ from splitbrain.harness.systems import cas_objects, emulate_transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 from splitbrain.harness.systems.decode_client_value import decode_stored
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
-_TIMEOUT_S = 5.0
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ class Etcd(System):
         return {"ETCD_UNSUPPORTED_ARCH": "arm64"}  # etcd before 3.5 does not start on arm64 without this
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus:
-        client = EtcdClient(node)
+        client = EtcdClient(node, timeout_s=choose_socket_timeout_s(self))
         names = {member.id: member.name for member in client.post("cluster/member/list", _Members).members}
         status = client.post("maintenance/status", _Status)
         client.close()
@@ -68,14 +68,26 @@ class Etcd(System):
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
         guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
-        return EtcdClient(node, serializable=self.tuning["reads"] == "serializable", guards_reads=guards_reads)
+        return EtcdClient(
+            node,
+            serializable=self.tuning["reads"] == "serializable",
+            guards_reads=guards_reads,
+            timeout_s=choose_socket_timeout_s(self),
+        )
 
 
 class EtcdClient:
     """A client of one node. No key is ever deleted, so the version that etcd counts for it is that of the register."""
 
-    def __init__(self, node: NodeLocation, *, serializable: bool = False, guards_reads: bool = True) -> None:
-        self._connection = HTTPConnection(node.address, node.port, timeout=_TIMEOUT_S)
+    def __init__(
+        self,
+        node: NodeLocation,
+        *,
+        serializable: bool = False,
+        guards_reads: bool = True,
+        timeout_s: float = SOCKET_TIMEOUT_S,
+    ) -> None:
+        self._connection = HTTPConnection(node.address, node.port, timeout=timeout_s)
         self._connection.connect()
         self._serializable = serializable
         self._guards_reads = guards_reads

@@ -11,8 +11,8 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
+from splitbrain.harness.systems.timeouts import describe_setting
 
-_STATUS_TIMEOUT_S = 0.5
 _POLL_S = 0.1
 
 MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
@@ -68,7 +68,7 @@ class Cluster(msgspec.Struct, frozen=True):
         """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
 
         async def ask(node: Node) -> NodeStatus | None:
-            return await self.system.ask_status(self.environment.admin_connections, node, _STATUS_TIMEOUT_S)
+            return await self.system.ask_status(self.environment.admin_connections, node, self.system.status_timeout_s)
 
         answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
         return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
@@ -87,21 +87,26 @@ class Cluster(msgspec.Struct, frozen=True):
         statuses = await self.statuses([node for node in running if asked is None or node in asked])
         return ClusterObservation(environment.now_ns(), nodes, statuses)
 
-    async def form(self, limit_s: float, should_give_up: Callable[[str], Awaitable[bool]] | None = None) -> str | None:
+    async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
         """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.
 
-        Gives up at once if a node has exited: no fault has been injected yet, so the node would exit again. Also gives
-        up when `should_give_up` returns True for the current problem.
+        Gives up at once if a node has exited: no fault has been injected yet, so the node would exit again. `diagnose`
+        is called with each problem on the way. It may raise an exception, or return a more exact description.
         """
         began_ns = self.environment.now_ns()
         for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
             while (problem := await attempt()) is not None:
                 if exits := await self._describe_exits():
                     return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
-                waited_s = (self.environment.now_ns() - began_ns) / 1e9
-                if waited_s >= limit_s or (should_give_up is not None and await should_give_up(problem)):
-                    details = [problem, *await self._describe_last_output(self.environment.nodes, "last printed")]
-                    return f"the cluster did not form within {min(waited_s, limit_s):.3g} s: {'; '.join(details)}"
+                diagnosis = await diagnose(problem) if diagnose is not None else None
+                if self.environment.now_ns() - began_ns >= limit_s * 1e9:
+                    details = [
+                        diagnosis or problem,
+                        *await self._describe_last_output(self.environment.nodes, "last printed"),
+                        *self._describe_status_timeouts(),
+                        f"if it needs longer, raise {describe_setting('startup_timeout')}",
+                    ]
+                    return f"the cluster did not form within {limit_s:g} s: {'; '.join(details)}"
                 await self.environment.sleep(_POLL_S)
         return None
 
@@ -136,8 +141,16 @@ class Cluster(msgspec.Struct, frozen=True):
             if problem is None:
                 return None
             if self.environment.now_ns() >= deadline_ns:
-                return Problem.joined([problem, *await self._describe_exits()])
+                return Problem.joined([problem, *await self._describe_exits(), *self._describe_status_timeouts()])
             await self.environment.sleep(_POLL_S)
+
+    def _describe_status_timeouts(self) -> list[Problem]:
+        """Return a hint if `status` timed out on any node. It has no rule, so it does not change a signature."""
+        nodes, limit_s = ", ".join(self.system.list_status_timeouts()), self.system.status_timeout_s
+        hint = (
+            f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
+        )
+        return [Problem(hint, rule="")] if nodes else []
 
     async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""

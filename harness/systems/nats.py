@@ -6,6 +6,7 @@ The bucket's leader serves reads. With `reads=direct`, any replica may serve the
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, ClassVar
 from urllib.request import ProxyHandler, build_opener
@@ -18,15 +19,17 @@ from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
 from splitbrain.harness.systems.decode_client_value import decode_stored
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection
     from nats.js import JetStreamContext
     from nats.js.kv import KeyValue
 
-_TIMEOUT_S = 5.0
-_DIRECT_READ_TIMEOUT_S = 0.2
-"""A direct read goes to any replica, even a partitioned one, so it is better to give up early and try another."""
+_DIRECT_READ_SHARE = 0.04
+"""The share of the socket timeout that a direct read gets. It goes to any replica, even a partitioned one, so it is
+better to give up early and try another.
+"""
 _BUCKET = "registers"
 _STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
 _NO_MESSAGE_FOUND = 10037
@@ -70,12 +73,12 @@ class Nats(System):
         return ["nats-server", "-c", "nats.conf"]
 
     def form(self, nodes: Sequence[NodeLocation]) -> None:
-        asyncio.run(_create_bucket(nodes, direct=self.tuning["reads"] == "direct"))
+        asyncio.run(_create_bucket(nodes, choose_socket_timeout_s(self), direct=self.tuning["reads"] == "direct"))
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return the bucket's leader as this node knows it, and the last sequence number that the node has."""
         with _OPENER.open(
-            f"http://{node.address}:{_monitoring_port(node)}/jsz?streams=true", timeout=_TIMEOUT_S
+            f"http://{node.address}:{_monitoring_port(node)}/jsz?streams=true", timeout=choose_socket_timeout_s(self)
         ) as answer:
             accounts = json.decode(answer.read(), type=_JetStream).account_details
         for stream in (stream for account in accounts for stream in account.stream_detail):
@@ -84,7 +87,7 @@ class Nats(System):
         return None
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
-        return NatsClient(node, direct=self.tuning["reads"] == "direct")
+        return NatsClient(node, direct=self.tuning["reads"] == "direct", timeout_s=choose_socket_timeout_s(self))
 
 
 _OPENER = build_opener(ProxyHandler({}))
@@ -95,24 +98,24 @@ def _monitoring_port(node: NodeLocation) -> int:
     return node.peer_port + 1
 
 
-async def _connect(node: NodeLocation) -> Connection:
-    """Open a connection to one node, with a timeout of one second and no reconnection."""
+async def _connect(node: NodeLocation, timeout_s: float) -> Connection:
+    """Open a connection to one node, without reconnection."""
     import nats
 
     async def ignore(error: Exception) -> None:
         """The call that fails raises the same error."""
 
     address = f"nats://{node.address}:{node.port}"
-    return await nats.connect(address, connect_timeout=1, allow_reconnect=False, error_cb=ignore)
+    return await nats.connect(address, connect_timeout=math.ceil(timeout_s), allow_reconnect=False, error_cb=ignore)
 
 
-async def _create_bucket(nodes: Sequence[NodeLocation], *, direct: bool) -> None:
+async def _create_bucket(nodes: Sequence[NodeLocation], timeout_s: float, *, direct: bool) -> None:
     """Create the key-value bucket with a replica on every node. `direct` enables direct gets."""
     from nats.js.api import KeyValueConfig
 
-    connection = await _connect(nodes[0])
+    connection = await _connect(nodes[0], timeout_s)
     try:
-        stream = connection.jetstream(timeout=_TIMEOUT_S)
+        stream = connection.jetstream(timeout=timeout_s)
         await stream.create_key_value(KeyValueConfig(_BUCKET, replicas=len(nodes), direct=direct))
     finally:
         await connection.close()
@@ -121,8 +124,9 @@ async def _create_bucket(nodes: Sequence[NodeLocation], *, direct: bool) -> None
 class NatsClient:
     """A client of one node, which hands requests on to the leader."""
 
-    def __init__(self, node: NodeLocation, *, direct: bool) -> None:
+    def __init__(self, node: NodeLocation, *, direct: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
         self._node = node
+        self._timeout_s = timeout_s
         self._direct = direct
         self._connection: Connection | None = None
         self._jetstream: JetStreamContext | None = None
@@ -160,7 +164,7 @@ class NatsClient:
 
         jetstream, subject = await self._open(), f"{_SUBJECT_PREFIX}{key}"
         try:
-            async with asyncio.timeout(_DIRECT_READ_TIMEOUT_S if self._direct else None):
+            async with asyncio.timeout(self._timeout_s * _DIRECT_READ_SHARE if self._direct else None):
                 message = await jetstream.get_msg(_STREAM, subject=subject, direct=self._direct)
         except TimeoutError as error:
             raise Definite("no copy answered") from error
@@ -186,10 +190,10 @@ class NatsClient:
         """Connect on first use. A failure raises `Definite`: without a connection, no operation can have begun."""
         if self._jetstream is None:
             try:
-                self._connection = await _connect(self._node)
+                self._connection = await _connect(self._node, self._timeout_s)
             except Exception as error:
                 raise Definite(f"not connected: {error!r}") from error
-            self._jetstream = self._connection.jetstream(timeout=_TIMEOUT_S)
+            self._jetstream = self._connection.jetstream(timeout=self._timeout_s)
         return self._jetstream
 
     async def close(self) -> None:

@@ -17,8 +17,8 @@ from splitbrain.harness.systems import cas_objects, emulate_transactions
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
 from splitbrain.harness.systems.decode_client_value import decode_stored
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
-_TIMEOUT_S = 5.0
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
 _ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
     "serializable": "strict-serializable",
@@ -88,29 +88,37 @@ class PostgreSQL(System):
         return ["sh", "start.sh"]
 
     def form(self, nodes: Sequence[NodeLocation]) -> None:
-        session = Session(nodes[0])
+        session = Session(nodes[0], choose_socket_timeout_s(self))
         session.query("CREATE TABLE IF NOT EXISTS registers (key text PRIMARY KEY, value text, version int DEFAULT 1)")
         session.close()
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return the node's role, with the first node as leader; None for a standby that has no WAL receiver."""
-        session = Session(node)
+        session = Session(node, choose_socket_timeout_s(self))
         roles = session.query(_ROLE_QUERY)
         session.close()
         return NodeStatus(leads=[b"primary"] in roles, leader=nodes[0].name) if roles else None
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
         reads_from = node if self.tuning["reads"] == "standby" else nodes[0]
-        return PostgresClient(nodes[0], reads_from, str(self.tuning.get("isolation", "serializable")))
+        return PostgresClient(
+            nodes[0], reads_from, str(self.tuning.get("isolation", "serializable")), choose_socket_timeout_s(self)
+        )
 
 
 class PostgresClient:
     """A client that writes to one node and reads from another."""
 
-    def __init__(self, writes_to: NodeLocation, reads_from: NodeLocation, isolation: str = "serializable") -> None:
+    def __init__(
+        self,
+        writes_to: NodeLocation,
+        reads_from: NodeLocation,
+        isolation: str = "serializable",
+        timeout_s: float = SOCKET_TIMEOUT_S,
+    ) -> None:
         """Connect to both nodes. A standby refuses `serializable`, so it gets `repeatable read` instead."""
-        self._writes = Session(writes_to)
-        self._reads = Session(reads_from)
+        self._writes = Session(writes_to, timeout_s)
+        self._reads = Session(reads_from, timeout_s)
         self._level = isolation.replace("-", " ")
         is_refused = reads_from != writes_to and isolation == "serializable"  # by a standby
         self._level_of_reads = "repeatable read" if is_refused else self._level
@@ -173,8 +181,8 @@ def _execute_step(session: Session, action: str, key: object, value: object) -> 
 class Session:
     """A connection (https://www.postgresql.org/docs/15/protocol-flow.html)."""
 
-    def __init__(self, node: NodeLocation) -> None:
-        self._socket = socket.create_connection((node.address, node.port), _TIMEOUT_S)
+    def __init__(self, node: NodeLocation, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
+        self._socket = socket.create_connection((node.address, node.port), timeout_s)
         self._replies = self._socket.makefile("rb")
         self._exchange(b"", b"\0\3\0\0user\0postgres\0\0")
 

@@ -21,10 +21,10 @@ from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
 from splitbrain.harness.systems.decode_client_value import decode_stored
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
-_TIMEOUT_S = 5.0
-_SRVR_TIMEOUT_S = 0.1
-"""The timeout of the `srvr` command. It is answered from memory, and one status call may query several servers."""
+_SRVR_SHARE = 0.2
+"""The share of the status timeout that one `srvr` command gets, since a status call may query several servers."""
 
 _CONFIGURATION = """
 tickTime=500
@@ -73,18 +73,20 @@ class ZooKeeper(System):
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return what the node reports, with its leader: a follower does not name it, so the others are asked."""
-        mode, last = _query_server(node)
+        timeout_s = self.status_timeout_s * _SRVR_SHARE
+        mode, last = _query_server(node, timeout_s)
         leads = mode != "follower"  # a single server is `standalone`
-        leader = node.name if leads else next((peer.name for peer in nodes if peer != node and _is_leader(peer)), None)
+        leading_peers = (peer.name for peer in nodes if peer != node and _is_leader(peer, timeout_s))
+        leader = node.name if leads else next(leading_peers, None)
         return NodeStatus(leads, term=last >> 32, leader=leader, last=last)
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> ZooKeeperClient:
-        return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync")
+        return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync", timeout_s=choose_socket_timeout_s(self))
 
 
-def _query_server(node: NodeLocation) -> tuple[str, int]:
+def _query_server(node: NodeLocation, timeout_s: float) -> tuple[str, int]:
     """Return a server's mode and its last zxid, whose upper 32 bits are the epoch. Raises `OSError`."""
-    with socket.create_connection((node.address, node.port), _SRVR_TIMEOUT_S) as connection:
+    with socket.create_connection((node.address, node.port), timeout_s) as connection:
         connection.sendall(b"srvr")
         with connection.makefile("r") as answer:
             text = answer.read()
@@ -94,10 +96,10 @@ def _query_server(node: NodeLocation) -> tuple[str, int]:
     return match[2], int(match[1], 16)
 
 
-def _is_leader(node: NodeLocation) -> bool:
+def _is_leader(node: NodeLocation, timeout_s: float) -> bool:
     """Return whether the server reports that it is the leader; False if it cannot be reached."""
     try:
-        return _query_server(node)[0] == "leader"
+        return _query_server(node, timeout_s)[0] == "leader"
     except OSError:
         return False
 
@@ -105,12 +107,13 @@ def _is_leader(node: NodeLocation) -> bool:
 class ZooKeeperClient:
     """A client of one server. No znode is ever deleted, so its version counts the updates since its creation."""
 
-    def __init__(self, node: NodeLocation, *, syncs: bool) -> None:
+    def __init__(self, node: NodeLocation, *, syncs: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
         from kazoo.client import KazooClient
 
         logging.getLogger("kazoo").setLevel(logging.CRITICAL)  # it reports each connection that a fault has cut
         self._client = KazooClient(f"{node.address}:{node.port}", timeout=4.0)
-        self._client.start(_TIMEOUT_S)
+        self._client.start(timeout_s)
+        self._timeout_s = timeout_s
         self._syncs = syncs
 
     def read(self, key: object) -> Versioned:
@@ -124,8 +127,8 @@ class ZooKeeperClient:
         With `syncs`, the server first catches up with its leader.
         """
         if self._syncs:
-            self._client.sync_async("/").get(timeout=_TIMEOUT_S)
-        znode = _wait_for_result(self._client.get_async(_path(key)))
+            self._client.sync_async("/").get(timeout=self._timeout_s)
+        znode = _wait_for_result(self._client.get_async(_path(key)), self._timeout_s)
         return (znode[0] or b"", znode[1].version + 1) if znode else (b"null", 0)
 
     def write(self, key: object, value: object) -> Versioned:
@@ -146,12 +149,12 @@ class ZooKeeperClient:
 
     def _create(self, key: object, value: object) -> Versioned | None:
         """Create the key's znode, and return the value with its version; None if the znode exists already."""
-        path = _wait_for_result(self._client.create_async(_path(key), json.encode(value)))
+        path = _wait_for_result(self._client.create_async(_path(key), json.encode(value)), self._timeout_s)
         return Versioned(value, 1) if path else None
 
     def _replace(self, key: object, value: object, version: int) -> Versioned | None:
         """Set the znode if it has this version (-1: any). Return the value with its new version; otherwise None."""
-        stat = _wait_for_result(self._client.set_async(_path(key), json.encode(value), version))
+        stat = _wait_for_result(self._client.set_async(_path(key), json.encode(value), version), self._timeout_s)
         return Versioned(value, stat.version + 1) if stat else None
 
     def close(self) -> None:
@@ -164,11 +167,11 @@ def _path(key: object) -> str:
     return f"/register-{key}"
 
 
-def _wait_for_result(request: Any) -> Any:  # noqa: ANN401 - kazoo has no types
+def _wait_for_result(request: Any, timeout_s: float) -> Any:  # noqa: ANN401 - kazoo has no types
     """Wait for a request's result. Return None if the znode is missing, already exists, or has another version."""
     from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 
     try:
-        return request.get(timeout=_TIMEOUT_S)
+        return request.get(timeout=timeout_s)
     except (BadVersionError, NodeExistsError, NoNodeError):
         return None
