@@ -95,7 +95,7 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
         """Undo the fault, even if it was applied only in part or not at all. Raises `EnvironmentFailure`."""
 
     def find_unfinished_undo(self, environment: FaultActions) -> str | None:
-        """Describe what `undo` is still doing in the background, if anything. Raises `EnvironmentFailure` on failure."""
+        """Describe what `undo` is still doing in the background, if anything. Raises `EnvironmentFailure`."""
         return None
 
     @abstractmethod

@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -57,7 +57,7 @@ class Fault:
 def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] | Fault]:
     """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
     declared: object = system.faults
-    entries = list(declared) if isinstance(declared, list | tuple) else [declared]
+    entries: list[Any] = list(declared) if isinstance(declared, list | tuple) else [declared]
     if not any(_is_fault(entry) or hasattr(entry, "start") for entry in entries):
         return {}  # an older adapter may use the attribute for something else
     faults: dict[str, type[Fault] | Fault] = {}
