@@ -44,7 +44,7 @@ class Fault:
 
         If this raises an exception or returns None or False, there is no evidence, and the run is inconclusive.
         """
-        raise NotImplementedError
+        return None
 
     def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Undo the fault at `node`. The default does nothing, and the result is ignored.

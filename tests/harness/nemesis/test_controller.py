@@ -178,7 +178,7 @@ def test_a_fault_that_could_not_be_applied_is_undone_since_it_may_be_in_force(wo
 
 
 class NeedsMajority(Imagined):
-    needs_majority = True
+    needs_majority = is_undone_in_background = True
 
 
 def test_a_fault_does_not_begin_again_while_the_cluster_has_not_completed_its_undo(world):
