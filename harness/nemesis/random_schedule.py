@@ -2,6 +2,10 @@
 
 Each type of fault has its own pace, and the nemesis performs one operation at a time. `nemesis.worker` executes the
 operations.
+
+On real nodes the schedule is *adaptive*, because a busy machine makes every step slower by an unknown factor. Types
+that have not been injected yet go first, and the run goes on for as long as they make progress. Simulated time does not
+depend on the machine, and a seed must keep giving the same run, so there the limits are fixed.
 """
 
 from __future__ import annotations
@@ -37,6 +41,12 @@ MAX_EXTENSION_S: Final = 10.0
 """How much longer a fault without evidence may stay active, giving other faults time to end and a leader to be elected.
 """
 
+MAX_ADAPTIVE_EXTENSION_S: Final = 30.0
+"""The same in an adaptive schedule."""
+
+MAX_ADAPTIVE_OVERTIME_S: Final = 180.0
+"""How far an adaptive schedule may exceed the time limit, even if it still makes progress."""
+
 _RETRY_NS = 500_000_000
 """The delay between attempts to end a fault without evidence."""
 
@@ -53,18 +63,24 @@ class Deadlines(Struct, frozen=True):
     last_begin_ns: int
     end_ns: int
     extension_ns: int
+    is_adaptive: bool = False
+
+    @property
+    def patience_ns(self) -> int:
+        """How long a run waits after its time limit for a fault type that has not been injected yet."""
+        return min(2 * self.extension_ns, int(MAX_EXTENSION_S * 1e9))
 
     @property
     def overtime_end_ns(self) -> int:
-        """The deadline for fault types that have not been injected yet, which an unproved fault may delay."""
-        return self.end_ns + min(2 * self.extension_ns, int(MAX_EXTENSION_S * 1e9))
+        """The time after which no fault begins or waits for evidence."""
+        return self.end_ns + (int(MAX_ADAPTIVE_OVERTIME_S * 1e9) if self.is_adaptive else self.patience_ns)
 
     @staticmethod
-    def for_run(begin_ns: int, seconds: float) -> Deadlines:
+    def for_run(begin_ns: int, seconds: float, is_adaptive: bool = False) -> Deadlines:
         """Return the deadlines of a run of that length. In a short run they are closer together."""
-        quiet_s, extension_s = min(_QUIET_S, seconds / 10), min(MAX_EXTENSION_S, seconds / 2)
-        last_begin_ns = begin_ns + int((seconds - quiet_s) * 1e9)
-        return Deadlines(last_begin_ns, begin_ns + int(seconds * 1e9), int(extension_s * 1e9))
+        extension_s = min(MAX_ADAPTIVE_EXTENSION_S, seconds) if is_adaptive else min(MAX_EXTENSION_S, seconds / 2)
+        last_begin_ns = begin_ns + int((seconds - min(_QUIET_S, seconds / 10)) * 1e9)
+        return Deadlines(last_begin_ns, begin_ns + int(seconds * 1e9), int(extension_s * 1e9), is_adaptive)
 
 
 _NEVER_NS = 1 << 62
@@ -209,6 +225,7 @@ class Interleaved(Struct, frozen=True):
     """The earliest time of the next operation. No two operations share a timestamp, so their times determine their
     order.
     """
+    is_adaptive: bool = False
 
     def next(self, context: Context) -> Step | None:
         if not context.free:
@@ -219,21 +236,27 @@ class Interleaved(Struct, frozen=True):
             return Later(self.free_ns), self
         due = [cycle for cycle in self.cycles if cycle.is_on and cycle.next_ns is not None]
         if not any(cycle.is_unproved for cycle in self.cycles):
-            due += [cycle for cycle in self.cycles if not cycle.is_on and cycle.can_begin(context.time_ns)]
+            due += self._select_startable(context.time_ns)
         if not due:
             return (PENDING, self) if any(cycle.next_ns is None for cycle in self.cycles) else None
         first = min(due, key=_due_ns)
         answer, updated = first.next(context)
         return answer, replace(self, cycles=tuple(updated if cycle is first else cycle for cycle in self.cycles))
 
+    def _select_startable(self, now_ns: int) -> list[Cycle]:
+        """Return the cycles that may start a fault. If adaptive, none repeats while another's first fault is due."""
+        startable = [cycle for cycle in self.cycles if not cycle.is_on and cycle.can_begin(now_ns)]
+        waiting = [cycle for cycle in startable if not cycle.has_begun and _due_ns(cycle) <= now_ns]
+        return waiting if self.is_adaptive and waiting else startable
+
     def _start_cycles(self, now_ns: int) -> Interleaved:
         """Return the generator with each cycle's first start and deadlines fixed relative to `now_ns`."""
-        deadlines = ENDLESS if self.limit_s is None else Deadlines.for_run(now_ns, self.limit_s)
+        deadlines = ENDLESS if self.limit_s is None else Deadlines.for_run(now_ns, self.limit_s, self.is_adaptive)
         starts = (now_ns + int(seconds * 1e9) for seconds in self.first_s)
         cycles = (
             replace(cycle, next_ns=at_ns, deadlines=deadlines) for cycle, at_ns in zip(self.cycles, starts, strict=True)
         )
-        return Interleaved(tuple(cycles))
+        return Interleaved(tuple(cycles), is_adaptive=self.is_adaptive)
 
     def update(self, context: Context, event: Event) -> Generator:
         cycles = tuple(cycle.update(context, event) for cycle in self.cycles)
@@ -245,21 +268,23 @@ def _due_ns(cycle: Cycle) -> int:
     return cycle.next_ns
 
 
-def fault_generator(faults: Sequence[RecurringFault], limit_s: float | None = None) -> Generator:
+def fault_generator(
+    faults: Sequence[RecurringFault], limit_s: float | None = None, is_adaptive: bool = False
+) -> Generator:
     """Return the generator of all recurring faults. Their first injections are spread over one interval.
 
     With `limit_s`, each type is first due in the first half of the run, and none is repeated shortly before the end.
     """
     share, half_s = 1 / (len(faults) + 1), math.inf if limit_s is None else limit_s / 2
     first_s = tuple(min(fault.interval_s, half_s) * share * (position + 1) for position, fault in enumerate(faults))
-    return Interleaved(tuple(map(build_cycle, faults)), first_s, limit_s)
+    return Interleaved(tuple(map(build_cycle, faults)), first_s, limit_s, is_adaptive=is_adaptive)
 
 
 class UntilProved(Struct, frozen=True):
     """Runs a generator for `seconds`, and then until there is evidence of every active fault.
 
-    Most faults produce evidence only while clients are running. The run is also extended, up to
-    `Deadlines.overtime_end_ns`, for the `missing` fault types, which have not been injected yet.
+    Most faults produce evidence only while clients are running. The run is also extended for the `missing` fault types,
+    which have not been injected yet: by `Deadlines.patience_ns`, which starts again at `progress_ns` if adaptive.
     """
 
     seconds: float
@@ -269,11 +294,15 @@ class UntilProved(Struct, frozen=True):
     deadlines: Deadlines | None = None
     needed_ns: int = 0
     """The latest time at which clients were needed to prove a fault."""
+    is_adaptive: bool = False
+    progress_ns: int = 0
+    """The latest time at which a fault was injected or ended, either of which may have kept a missing one waiting."""
 
     def next(self, context: Context) -> Step | None:
         """Return the generator's answer until the extended time is up, and then record the overtime."""
-        deadlines = Deadlines.for_run(context.time_ns, self.seconds) if self.deadlines is None else self.deadlines
-        planned_ns = deadlines.overtime_end_ns if self.missing else deadlines.end_ns
+        deadlines = self.deadlines or Deadlines.for_run(context.time_ns, self.seconds, self.is_adaptive)
+        waited_out_ns = max(deadlines.end_ns, self.progress_ns) + deadlines.patience_ns
+        planned_ns = min(waited_out_ns, deadlines.overtime_end_ns) if self.missing else deadlines.end_ns
         end_ns = _NEVER_NS if self.unproved else max(self.needed_ns, planned_ns)
         if context.time_ns >= end_ns:
             return overtime_generator(end_ns - deadlines.end_ns).next(context)
@@ -282,25 +311,21 @@ class UntilProved(Struct, frozen=True):
         answer, generator = step
         if isinstance(answer, Later) and answer.time_ns > end_ns:
             answer = Later(end_ns)
-        return answer, UntilProved(self.seconds, generator, self.missing, self.unproved, deadlines, self.needed_ns)
+        return answer, replace(self, generator=generator, deadlines=deadlines)
 
     def update(self, context: Context, event: Event) -> Generator:
         """Forward the event, track which faults are unproved, and extend the time while any is."""
         generator = self.generator.update(context, event)
         needed_ns = context.time_ns + 1 if self.unproved else self.needed_ns
-        updated = UntilProved(self.seconds, generator, self.missing, self.unproved, self.deadlines, needed_ns)
-        return (
-            updated._update_for_nemesis(event, is_complete=NEMESIS in context.free)
-            if event.process == NEMESIS
-            else updated
-        )
+        updated = replace(self, generator=generator, needed_ns=needed_ns)
+        return updated._update_for_nemesis(context, event) if event.process == NEMESIS else updated
 
-    def _update_for_nemesis(self, event: Event, is_complete: bool) -> UntilProved:
+    def _update_for_nemesis(self, context: Context, event: Event) -> UntilProved:
         """Return the generator after an operation of the nemesis. Until it completes, the fault counts as unproved.
 
         A start that was not skipped removes the fault from `missing`.
         """
-        name = event.f.partition("-")[2]
+        name, is_complete = event.f.partition("-")[2], NEMESIS in context.free
         outcome = parse_outcome(event) if is_complete else None
         if event.f == start_operation(name):
             is_unproved = not is_complete or _is_unproved(event)
@@ -309,9 +334,10 @@ class UntilProved(Struct, frozen=True):
                 self,
                 unproved=self.unproved | {name} if is_unproved else self.unproved - {name},
                 missing=self.missing - {name} if was_injected else self.missing,
+                progress_ns=context.time_ns if was_injected else self.progress_ns,
             )
         has_ended = is_complete and (not isinstance(outcome, Continued) or outcome.lifted)
-        return replace(self, unproved=self.unproved - {name}) if has_ended else self
+        return replace(self, unproved=self.unproved - {name}, progress_ns=context.time_ns) if has_ended else self
 
 
 def overtime_generator(overtime_ns: int) -> Generator:

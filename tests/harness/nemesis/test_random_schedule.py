@@ -19,6 +19,7 @@ from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
 from splitbrain.harness.nemesis.random_schedule import (
+    MAX_ADAPTIVE_OVERTIME_S,
     MAX_EXTENSION_S,
     ONLY_IF_PROVED,
     Cycle,
@@ -198,12 +199,11 @@ def test_a_fault_that_was_proved_at_once_lasts_as_long_as_ever(simulate):
 # -- the end of a run
 
 
-def run_of(faults, seconds, missing=()):
+def run_of(faults, seconds, missing=(), is_adaptive=False):
     """The main phase of such a run: a client that is always at work, and the nemesis."""
-    both = AnyOf(
-        (clients(Stagger(0.1, Calls(lambda random: Template("read", 1)))), nemesis(fault_generator(faults, seconds)))
-    )
-    return UntilProved(seconds, both, frozenset(missing))
+    reads = clients(Stagger(0.1, Calls(lambda random: Template("read", 1))))
+    both = AnyOf((reads, nemesis(fault_generator(faults, seconds, is_adaptive))))
+    return UntilProved(seconds, both, frozenset(missing), is_adaptive=is_adaptive)
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -261,6 +261,40 @@ def test_a_kind_that_was_always_skipped_is_waited_for(simulate, seed):
 def test_a_kind_that_is_always_skipped_is_not_waited_for_for_ever(simulate):
     schedule = simulate(run_of(recurring("disk"), 10, ["disk"]), end=lambda event: Completion("info", value=Skipped()))
     assert 19_900 <= schedule.ended_ms <= 20_100
+
+
+# -- the adaptive schedule of real nodes
+
+
+def list_started(schedule):
+    return [event.f.removeprefix("start-") for event, _ in schedule.invocations if event.f.startswith("start-")]
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("step_ms", [2000, 5000])
+def test_on_a_slow_machine_every_kind_gets_its_turn_before_any_repeats(simulate, step_ms, seed):
+    def run(is_adaptive):
+        generator = run_of(recurring(), 30, FAULTS, is_adaptive)
+        return simulate(generator, end=Unproved([]), latency_ms=lambda event: step_ms, seed=seed)
+
+    assert set(list_started(run(is_adaptive=False))) < set(FAULTS)
+    assert sorted(list_started(run(is_adaptive=True))) == sorted(FAULTS)
+
+
+def test_a_fault_without_evidence_delays_the_others_but_does_not_exclude_them(simulate):
+    schedule = simulate(run_of(recurring(), 10, FAULTS, is_adaptive=True), end=Unproved(["partition", "packets"]))
+    assert set(list_started(schedule)) == set(FAULTS)
+    assert schedule.ended_ms < 40_000
+
+
+def test_an_adaptive_run_does_not_wait_for_a_kind_that_makes_no_progress(simulate):
+    generator = run_of(recurring("disk"), 10, ["disk"], is_adaptive=True)
+    assert 19_900 <= simulate(generator, end=lambda event: Completion("info", value=Skipped())).ended_ms <= 20_100
+
+
+def test_an_adaptive_run_ends_even_if_no_fault_is_ever_proved(simulate):
+    schedule = simulate(run_of(recurring(), 60, FAULTS, is_adaptive=True), end=Unproved(list(FAULTS)))
+    assert 60 + MAX_EXTENSION_S < schedule.ended_ms / 1000 <= 60 + MAX_ADAPTIVE_OVERTIME_S + 1
 
 
 # -- requests
