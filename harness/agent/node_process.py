@@ -37,6 +37,11 @@ def decode_exit_status(pid: int, status: int) -> ProcessExit:
     return ProcessExit(pid, status)
 
 
+def supervisor_variables() -> dict[str, str]:
+    """Return the environment variables for a process that cleanup must kill only after its descendants."""
+    return {name: value for name, value in os.environ.items() if name != _RUN_VARIABLE}
+
+
 class NodeProcess(Process):
     """The processes of a node. Exits that the agent causes are recorded, to tell them apart from crashes."""
 
@@ -108,7 +113,7 @@ class NodeTree(NodeProcess):
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             cwd=directory,
-            env={name: value for name, value in os.environ.items() if name != _RUN_VARIABLE},
+            env=supervisor_variables(),
             start_new_session=True,
         )
         self._supervisor.adopt(supervisor)

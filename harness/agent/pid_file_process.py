@@ -32,14 +32,17 @@ class Process:
 
     def state(self) -> ProcessState | None:
         """Return the state of the process; None if it is not running."""
-        if self._child is not None:
-            self._child.poll()  # reaps it if it has exited
+        self.reap()
         try:
             pid, started = map(int, self.pid_file.read_text(encoding="ascii").split())
         except (OSError, ValueError):
             return None
         state = read_process_state(pid)
         return state if state is not None and state.started == started and state.is_alive else None
+
+    def reap(self) -> bool:
+        """Reap the process if it is a child of this one and has exited. Return whether no child is left."""
+        return self._child is None or self._child.poll() is not None
 
     def tree(self) -> list[ProcessState]:
         """Return the process and its living descendants, parents before their children."""
@@ -88,6 +91,11 @@ class Process:
         Raises `ProcessError` after `deadline_s`.
         """
         return self._signal_until_settled(signal.SIGKILL, "exit", lambda state: True, deadline_s)
+
+    def kill_descendants(self, deadline_s: float) -> None:
+        """SIGKILL the tree except for its root, and wait until those processes are gone."""
+        if (root := self.state()) is not None:
+            self._signal_until_settled(signal.SIGKILL, "exit", lambda state: state.pid != root.pid, deadline_s)
 
     def stop(self, deadline_s: float) -> int | None:
         """SIGTERM the tree, even if it is stopped, and wait until the main process is gone. Returns as `kill` does.

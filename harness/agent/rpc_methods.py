@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from . import disk_space, faketime
+from .command_runner import CommandResult
 from .fault_daemons import PERIOD_S, resident_kilobytes
 from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
@@ -37,6 +38,7 @@ from .measurement_types import (
     QueueCounts,
     Slowdown,
 )
+from .node_commands import NodeCommands
 from .node_supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
 from .packet_scheduler import Traffic
 from .pid_file_process import Process
@@ -72,6 +74,7 @@ class Agent:
         self._unit: str = options.service
         self._node = open_node_process(directory, self._unit)
         self._log_snapshot = b""
+        self._commands = NodeCommands(directory)
         self._slow_process = Process(directory / "slow.pid")
         self._memory_process = Process(directory / "memory.pid")
         self._queue_process = Process(directory / "packets.pid")
@@ -129,12 +132,29 @@ class Agent:
         return self._node.resume(_DEADLINE_S)
 
     def end(self) -> None:
-        """Remove the node's chains, kill the node and its fault processes, and shorten its log. Its files stay."""
+        """Remove the node's chains, kill all processes that agents have started, and shorten the log. Files stay."""
         for kind in self._filters.caught():
             self._filters.remove(kind)
+        self._commands.kill_all(_DEADLINE_S)
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
         shorten_log(self._directory / _LOG_FILE)
+
+    # -- commands
+
+    def start_command(
+        self, name: str, command: list[str], variables: dict[str, str], stdin: str, timeout_s: float
+    ) -> None:
+        """Start a command beside the node, without waiting for it. `name` is unique, so a retry starts nothing."""
+        self._commands.start(name, command, variables, stdin, timeout_s)
+
+    def command_result(self, name: str) -> CommandResult | None:
+        """Return the result of the command, or None while it runs."""
+        return self._commands.read_result(name)
+
+    def discard_command(self, name: str) -> None:
+        """Delete the result of the command, which the harness has received."""
+        self._commands.discard_result(name)
 
     # -- load
 

@@ -9,6 +9,8 @@ import base64
 import dataclasses
 import json
 import secrets
+import subprocess
+import threading
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -19,6 +21,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import asdict, replace
 
+from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit, ProcessSample
@@ -44,7 +47,7 @@ from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
-from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 
@@ -64,6 +67,12 @@ _TRAFFIC_SAMPLE_S = 0.25
 
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
+
+_COMMAND_POLL_S = (0.005, 0.1)
+"""The shortest and the longest time between two requests for the result of a command."""
+
+_COMMAND_MARGIN_S = 90.0
+"""How much longer than its timeout a command may take to report, which includes reconnecting to the agent."""
 
 _PROBE_TIMEOUT_S = 0.05
 _PROBE_POLL_S = 0.005
@@ -200,7 +209,14 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     def location(self, node: Node) -> NodeLocation:
         host, port = self.address(node)
-        return replace(self._locations[node], address=host, port=port)
+        return self._with_runner(replace(self._locations[node], address=host, port=port))
+
+    def _with_runner(self, location: NodeLocation) -> NodeLocation:
+        return attach_runner(location, partial(self._run_command, location.name))
+
+    def _adapter_arguments(self, node: Node) -> tuple[NodeLocation, list[NodeLocation]]:
+        """Return `node` and `nodes` for the methods that describe a node, with the addresses that peers use."""
+        return self._with_runner(self._locations[node]), list(map(self._with_runner, self._locations.values()))
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
         return await connect(node, self.address(node), timeout_s)
@@ -216,9 +232,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def _write_files(self, node: Node) -> None:
         """Write the files that the system's adapter defines for the node, through its agent."""
-        for name, text in self._system.described(
-            "files", self._locations[node], list(self._locations.values())
-        ).items():
+        for name, text in self._system.described("files", *self._adapter_arguments(node)).items():
             await self._call_agent(node, "write", name=name, text=text)
 
     async def _clean_up_nodes(self) -> None:
@@ -240,12 +254,12 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- processes
 
     async def start(self, node: Node) -> None:
-        command = self._system.checked_command(self._locations[node], list(self._locations.values()))
+        command = self._system.checked_command(*self._adapter_arguments(node))
         await self._call_agent(node, "start", command=command, variables=self._node_variables(node))
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
-        system_variables = self._system.described("variables", self._locations[node], list(self._locations.values()))
+        system_variables = self._system.described("variables", *self._adapter_arguments(node))
         return {**system_variables, **self._faketime_variables.get(node, {})}
 
     async def stop(self, node: Node) -> None:
@@ -266,6 +280,38 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def consume_memory(self, node: Node, megabytes: int) -> None:
         await self._call_agent(node, "memory", megabytes=megabytes)
+
+    # -- commands
+
+    def _run_command(
+        self, node: Node, command: list[str], stdin: str, timeout_s: float
+    ) -> subprocess.CompletedProcess[str]:
+        """Carry out `NodeLocation.run`, which adapters call from their own threads."""
+        if threading.current_thread() is self._loop_thread:
+            raise UsageError(
+                f"--system {self._system.name}: `node.run` cannot be called from a method that describes a node, such "
+                "as `command` or `files`: use `setup_commands` or `form`"
+            )
+        execute = partial(self._execute, node, command, stdin, timeout_s)
+        result = self._call_from_thread(execute, timeout_s + _COMMAND_MARGIN_S)
+        if result.status is None:
+            raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
+        return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
+        name, variables = secrets.token_hex(8), self._system.described("variables", *self._adapter_arguments(node))
+        await self._call_agent(
+            node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
+        )
+        (shortest_s, longest_s), began_ns = _COMMAND_POLL_S, self.now_ns()
+        while (reply := await self._call_agent(node, "command_result", name=name)) is None:
+            waited_s = (self.now_ns() - began_ns) / 1e9
+            if waited_s > timeout_s + _COMMAND_MARGIN_S / 2:
+                raise EnvironmentFailure(f"{node}: {command[0]} could not be killed after its timeout")
+            await self.sleep(min(longest_s, shortest_s + waited_s / 10))
+        await self._call_agent(node, "discard_command", name=name)
+        return msgspec.convert(reply, CommandResult)
 
     # -- network
 

@@ -6,14 +6,16 @@ It also shuts a run down gracefully: signals cancel `main` once, and only a seco
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import signal
+import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from splitbrain.harness.environments.base import Future, Origin, Runtime
-from splitbrain.harness.errors import HEAL_HINT, Interrupted
+from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted
 
 T = TypeVar("T")
 _GRACE_S = 4.0
@@ -32,6 +34,7 @@ class AsyncioRuntime(Runtime):
         self._origin = Origin(boot_id(), time.monotonic_ns(), time.time_ns())
         self._tasks: set[asyncio.Task[None]] = set()
         self._main: asyncio.Task[Any] | None = None
+        self._loop_thread: threading.Thread | None = None
         self._task_error: BaseException | None = None
         self._is_stopping = False
         """`main` has been cancelled or is in its teardown, and must not be cancelled again."""
@@ -67,6 +70,7 @@ class AsyncioRuntime(Runtime):
         """
         loop = asyncio.get_running_loop()
         self._is_stopping = self._closed = False
+        self._loop_thread = threading.current_thread()
         self._main = task = loop.create_task(main())
         interrupted: list[signal.Signals] = []
         grace_expired = asyncio.Event()
@@ -142,6 +146,32 @@ class AsyncioRuntime(Runtime):
         spawned = asyncio.get_running_loop().create_task(task)
         self._tasks.add(spawned)
         spawned.add_done_callback(self._on_task_done)
+
+    def _call_from_thread(self, work: Callable[[], Coroutine[Any, Any, T]], deadline_s: float) -> T:
+        """Run `work` on the event loop, and block the calling thread, which must be another one, until it is done.
+
+        Raises what `work` raises, or `EnvironmentFailure` after `deadline_s` or once the teardown has begun.
+        """
+        is_over = EnvironmentFailure("the run is over")
+
+        async def run_until_teardown() -> T:
+            if self._closed:
+                raise is_over
+            task: asyncio.Task[Any] = asyncio.create_task(work())
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+            return cast(T, await task)
+
+        if self._main is None or self._closed:
+            raise is_over
+        future = asyncio.run_coroutine_threadsafe(run_until_teardown(), self._main.get_loop())
+        try:
+            return future.result(deadline_s)
+        except concurrent.futures.CancelledError:
+            raise is_over from None
+        except TimeoutError:
+            future.cancel()
+            raise EnvironmentFailure(f"no answer within {deadline_s:.0f} s") from None
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         """Forget a finished task, and end the run if the task raised an exception."""

@@ -83,9 +83,9 @@ class LocalEnvironment(AgentEnvironment):
 
     def _require_program(self) -> None:
         """Raise `UsageError` if the nodes' program is not installed. Unlike containers, this machine may lack it."""
-        locations = list(self._locations.values())
-        program = self._system.checked_command(locations[0], locations)[0]
-        if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{locations[0].directory}") is None:
+        location, locations = self._adapter_arguments(self.nodes[0])
+        program = self._system.checked_command(location, locations)[0]
+        if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
             packages = " ".join(self._system.packages)
             hint = f": install the Debian package {packages}" if packages else ""
             raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")

@@ -1,10 +1,22 @@
-"""Where a node is: its address and its files."""
+"""Where a node is: its address and its files, and how to run a command there."""
 
 from __future__ import annotations
 
-from typing import Final
+import math
+import os
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
 
 import msgspec
+
+from splitbrain.harness.errors import UsageError
+
+if TYPE_CHECKING:
+    from subprocess import CompletedProcess
+
+Argument = str | int | float | os.PathLike[str]
+CommandRunner = Callable[[list[str], str, float], "CompletedProcess[str]"]
+"""Runs a command on a node, given its arguments, its input and its timeout in seconds."""
 
 SERVICE_PORT: Final = 7000
 """The port of a node's service if its system does not choose another.
@@ -12,8 +24,10 @@ SERVICE_PORT: Final = 7000
 It never changes, so that a firewall between machines can be opened for it once (docs/ssh.md).
 """
 
+_RUNNER = "_runner"
 
-class NodeLocation(msgspec.Struct, frozen=True):
+
+class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     """The address and the files of one node, as seen from inside its environment (a path in a container, say).
 
     `python` is an interpreter on the node's machine.
@@ -61,3 +75,50 @@ class NodeLocation(msgspec.Struct, frozen=True):
     def disk(self) -> str:
         """A JSON file, `{"sync_error": true}` for instance, that is replaced when the node's disk is set."""
         return f"{self.directory}/disk.json"
+
+    def run(
+        self,
+        command: Argument | Sequence[Argument],
+        *arguments: Argument,
+        timeout_s: float = 30,
+        check: bool = True,
+        input: str | None = None,  # noqa: A002 - as in `subprocess.run`
+    ) -> CompletedProcess[str]:
+        """Run a command on the node, wait for it, and return its exit status and output.
+
+        A single string is a shell command line. A list, or several arguments, is a program with its arguments. The
+        command starts in `directory` with the adapter's `variables`, and reads `input` from stdin.
+
+        Raises `subprocess.TimeoutExpired` after killing a command that outlasts `timeout_s`. With `check`, raises
+        `subprocess.CalledProcessError` if the exit status is not 0.
+        """
+        from splitbrain.harness.environments.command_errors import CommandFailed
+
+        runner: CommandRunner | None = vars(self).get(_RUNNER)
+        if runner is None:
+            raise UsageError(f"node.run: {self.name} is not a node of a running test with real nodes")
+        if not isinstance(timeout_s, int | float) or not 0 < timeout_s < math.inf:
+            raise ValueError(f"node.run: timeout_s must be a number of seconds greater than 0, not {timeout_s!r}")
+        if not isinstance(input, str | None):
+            raise TypeError(f"node.run: input must be a string, not {type(input).__name__}")
+        completed = runner(to_argv(command, *arguments), input or "", timeout_s)
+        if check and completed.returncode:
+            raise CommandFailed(self.name, completed)
+        return completed
+
+
+def attach_runner(location: NodeLocation, runner: CommandRunner) -> NodeLocation:
+    """Return a copy of the location whose `run` uses the runner."""
+    copy = msgspec.structs.replace(location)
+    vars(copy)[_RUNNER] = runner  # not a field, so that equality, hashing and JSON ignore it
+    return copy
+
+
+def to_argv(command: Argument | Sequence[Argument], *arguments: Argument) -> list[str]:
+    """Return the program and arguments of a command in any form that `NodeLocation.run` accepts. Raises TypeError."""
+    if isinstance(command, str) and not arguments:
+        return ["sh", "-c", command]
+    words = [*command, *arguments] if isinstance(command, list | tuple) else [command, *arguments]
+    if not words or not all(isinstance(word, str | int | float | os.PathLike) for word in words):
+        raise TypeError(f"a command must be a string or a list of strings, not {words!r}")
+    return [os.fspath(word) if isinstance(word, os.PathLike) else str(word) for word in words]

@@ -10,7 +10,7 @@ import os
 import signal
 import socket
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
@@ -224,6 +224,21 @@ class LocalFaketimeGround(LocalGround):
         self._before = socket.if_nameindex()
         self._environment = LocalEnvironment(NODES, self.said.append, system, self.directory, clock="libfaketime")
         return self._environment
+
+
+def run_on_cluster(ground: Ground, system: System, scenario: Callable[[Environment], Awaitable[None]]) -> None:
+    """Start the system, run the scenario, and check that the teardown leaves nothing."""
+    environment = ground.make(system)
+
+    async def main() -> None:
+        try:
+            await environment.setup()
+            await scenario(environment)
+        finally:
+            await environment.teardown()
+
+    environment.run(main)
+    assert ground.left() == []
 
 
 def _pairs() -> list[tuple[Node, Node]]:

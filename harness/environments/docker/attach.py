@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Annotated, ClassVar
 
@@ -128,7 +128,9 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await self._begin_teardown()
         self._disconnect_agents()
         try:
-            await _restore_containers(self._engine, self._token, self._hosts, lambda line: None)
+            await _restore_containers(
+                self._engine, self._token, self._hosts, self._nodes_with_commands, lambda line: None
+            )
         except EnvironmentFailure as error:
             self.say(f"teardown: {error}; {HEAL_HINT}")
             return False
@@ -145,7 +147,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
         run = msgspec.convert(record, _CleanupRecord)
         await engine.require_engine(run.engine, run.host)
-        await _restore_containers(DockerEngine(), run.token, run.hosts, say)
+        await _restore_containers(DockerEngine(), run.token, run.hosts, run.hosts, say)
 
     # -- nodes
 
@@ -175,7 +177,11 @@ class _CleanupRecord(msgspec.Struct, frozen=True):
 
 
 async def _restore_containers(
-    engine: DockerEngine, token: str, hosts: Mapping[Node, str], say: Callable[[str], None]
+    engine: DockerEngine,
+    token: str,
+    hosts: Mapping[Node, str],
+    nodes_with_commands: Collection[Node],
+    say: Callable[[str], None],
 ) -> None:
     """Undo everything that was done to the containers. Raises the first failure after trying all."""
 
@@ -185,6 +191,7 @@ async def _restore_containers(
             agent=agent_container(token, node),
             prefix=f"{CHAIN_PREFIX}-{token}-{node}",
             name=hosts[node],
+            mark=token if node in nodes_with_commands else None,
         )
         for line in await engine.call(f"restore {hosts[node]}", work, _DEADLINE_S):
             say(line)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.environments.docker import container_control
+from splitbrain.harness.environments.docker.container_commands import kill_commands
 from splitbrain.harness.environments.docker.run_resources import VOLUME, remove_container
 from splitbrain.harness.errors import UsageError
 
@@ -96,11 +97,13 @@ def rejoin_network(client: DockerClient, name: str) -> None:
     client.api.restart(name, timeout=1)
 
 
-def restore(client: DockerClient, agent: str, prefix: str, name: str) -> list[str]:
+def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str | None) -> list[str]:
     """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change.
 
     A paused container is resumed, and one that SIGKILL ended is started unless it ran out of memory. Neither happens
     while another run's agent is beside it. Raises OSError if the chains with `prefix` cannot be removed.
+
+    Commands of `node.run` whose mark begins with `mark` are killed, unless it is None.
     """
     from docker.errors import NotFound
 
@@ -112,6 +115,9 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str) -> list[st
             )
             if code:
                 raise OSError(f"the packet filters of {name} cannot be removed: {output!r}")
+        if mark is not None:
+            with suppress(NotFound):  # the container is gone, but its sidecar still has to be removed
+                kill_commands(client, name, agent, mark)
         remove_container(client, agent)
         changes.append(f"removed {agent}")
     try:

@@ -34,7 +34,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
 
     async def _start_first_time(self, node: Node) -> None:
         """Create the node's container, with its files, and start it."""
-        location, locations = self._locations[node], list(self._locations.values())
+        location, locations = self._adapter_arguments(node)
         await self._call_agent(node, "share")
         await self._write_files(node)
         spec = container_control.NodeContainerSpec(

@@ -9,15 +9,17 @@ other faults go through the engine, which can signal every process of a containe
 from __future__ import annotations
 
 import asyncio
+import secrets
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.log_reader import find_matches
 from splitbrain.harness.agent.measurement_types import (
     MAX_LAST_LINES,
@@ -28,10 +30,13 @@ from splitbrain.harness.agent.measurement_types import (
     ProcessSample,
 )
 from splitbrain.harness.agent.node_process import decode_exit_status
+from splitbrain.harness.environments.asyncio_helpers import run_in_thread
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
+from splitbrain.harness.environments.docker.container_commands import MARK_VARIABLE, ContainerCommand, kill_commands
 from splitbrain.harness.environments.docker.log_stream import LogStream
+from splitbrain.harness.errors import EnvironmentFailure
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -62,6 +67,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         self._log_streams: dict[Node, LogStream] = {}
         self._logs_since = 1.0
         """The engine's Unix time when the run began. A container that was already running has older lines."""
+        self._nodes_with_commands: set[Node] = set()
+        """The nodes in whose containers `node.run` may have left processes."""
 
     @abstractmethod
     def _node_container(self, node: Node) -> str:
@@ -109,6 +116,29 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def resume(self, node: Node) -> None:
         await self._call_engine("resume", node, container_control.resume)
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        """Run a command in the node's own container. Raises ProcessLookupError if that is stopped or paused."""
+        state = await self._call_engine("look at", node, container_control.inspect_state)
+        if state.pid is None or state.paused:
+            raise ProcessLookupError(f"{node}: its container is {'paused' if state.paused else 'not running'}")
+        self._nodes_with_commands.add(node)
+        mark = f"{self._token}-{secrets.token_hex(8)}"
+        variables = {**self._system.described("variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
+        start = partial(
+            ContainerCommand, container=self._node_container(node), command=command, variables=variables, stdin=stdin
+        )
+        with closing(await self._engine.open(f"run a command on {node}", start)) as running:
+            try:
+                # Shielded, or a cancellation would wait for the thread, which ends only when the command is closed.
+                await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
+            except TimeoutError:
+                result, kill = running.result(), partial(kill_commands, agent=self._agent_container(node), mark=mark)
+                await self._call_engine("kill a command on", node, kill)
+                return result._replace(status=None)
+            except OSError as error:
+                raise EnvironmentFailure(f"docker: run a command on {node}: {error}") from error
+            return running.result()
 
     async def observe(self, node: Node) -> NodeObservation:
         """Return the agent's observation, with the container's pid and pause state, and without a CPU quota.

@@ -72,6 +72,15 @@ def agent(directory: Path) -> Iterator[Line]:
             line.process.kill()
 
 
+def test_a_repeated_request_does_not_start_a_command_again(tmp_path: Path) -> None:
+    request = {"name": "a", "command": ["sh", "-c", "echo once >>count"], "variables": {}, "stdin": "", "timeout_s": 9}
+    for _ in range(2):
+        with agent(tmp_path) as line:
+            assert line.ask("start_command", **request) == {"ok": None}
+            assert eventually("it ends", lambda: line.ask("command_result", name="a")["ok"], DEADLINE_S) == [0, "", ""]
+    assert (tmp_path / "count").read_text() == "once\n"
+
+
 def free_bytes(line: Line) -> object:
     return DiskCounts(*line.ask("observe")["ok"]["measured"]["DiskCounts"]).free_bytes
 

@@ -1,0 +1,105 @@
+"""Commands of `node.run` in a container of any image, which may have no shell and no tool that kills a process.
+
+The engine can start a command in a container, but cannot end it. So each command is marked with an environment
+variable, and a short-lived container that shares the process namespace kills the marked processes.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from splitbrain.harness.agent.command_runner import NOT_STARTED, BoundedOutput, CommandResult
+from splitbrain.harness.environments.docker.exec_channel import STDOUT, ExecChannel
+from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+MARK_VARIABLE = "SPLITBRAIN_COMMAND_ID"
+_START_ERROR = "OCI runtime exec failed"
+"""How the engine begins its message, on the command's stdout, if it cannot start the command."""
+_EXIT_CODE_TIMEOUT_S = 5.0
+_POLL_S = 0.01
+_KILL_SCRIPT = """
+import contextlib, os, pathlib, sys
+from splitbrain.harness.agent.procfs import all_pids, descendants
+def is_marked(pid):
+    with contextlib.suppress(OSError):
+        return b"\\0" + sys.argv[1].encode() in b"\\0" + pathlib.Path(f"/proc/{pid}/environ").read_bytes()
+while marked := list(filter(is_marked, all_pids())):
+    for pid in [*marked, *(child.pid for parent in marked for child in descendants(parent))]:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, 9)
+"""
+
+
+class ContainerCommand(ExecChannel):
+    """A command that has been started in a container. All methods except `result` and `close` block."""
+
+    def __init__(
+        self,
+        client: DockerClient,
+        container: str,
+        command: Sequence[str],
+        variables: Mapping[str, str],
+        stdin: str,
+    ) -> None:
+        super().__init__(client, container, command, variables, has_input=bool(stdin))
+        self._outputs = (BoundedOutput(), BoundedOutput())
+        self._status: int | None = None
+        if stdin:
+            threading.Thread(target=self._write_input, args=(stdin,), name="docker", daemon=True).start()
+
+    def _write_input(self, text: str) -> None:
+        with suppress(OSError):  # the command need not read its input
+            self.send(text.encode())
+            self.close_input()
+
+    def wait(self) -> None:
+        """Collect the output until the command has exited. Raises OSError if the engine reports no exit status."""
+        while frame := self.receive_frame():
+            self._outputs[frame[0] != STDOUT].append(frame[1])
+        deadline_s = time.monotonic() + _EXIT_CODE_TIMEOUT_S
+        while (state := self._client.api.exec_inspect(self._execution))["Running"] or state["ExitCode"] is None:
+            if time.monotonic() > deadline_s:
+                raise ConnectionResetError("the connection to the command was lost")
+            time.sleep(_POLL_S)
+        self._status = state["ExitCode"]
+
+    def result(self) -> CommandResult:
+        """Return the output so far, with the exit status if there is one."""
+        stdout, stderr = (output.text() for output in self._outputs)
+        if self._status and stdout.startswith(_START_ERROR):
+            return CommandResult(NOT_STARTED, stderr=stdout)
+        return CommandResult(self._status, stdout, stderr)
+
+
+def kill_commands(client: DockerClient, name: str, agent: str, mark: str) -> None:
+    """Kill the commands in the container `name` whose mark begins with `mark`, with their descendants.
+
+    The killing container has the image of the container `agent`, and belongs to the same run.
+    """
+    from docker.errors import NotFound
+
+    if not client.api.inspect_container(name)["State"]["Running"]:
+        return
+    details = client.api.inspect_container(agent)
+    labels = details["Config"]["Labels"]
+    killer = client.containers.create(
+        details["Image"],
+        ["python3", "-P", "-c", _KILL_SCRIPT, f"{MARK_VARIABLE}={mark}"],
+        labels=labels if RUN_LABEL in labels else {},  # with the labels of a sidecar, it would count as an agent
+        cap_drop=["ALL"],
+        cap_add=["KILL", "SYS_PTRACE", "DAC_OVERRIDE"],  # to read the variables of any user's process
+        security_opt=["no-new-privileges"],
+        network_mode="none",
+        pid_mode=f"container:{name}",
+        auto_remove=True,
+    )
+    killer.start()
+    with suppress(NotFound):  # it has finished already
+        killer.wait(condition="removed")
