@@ -160,12 +160,14 @@ class _Session:
 
     def _read_replies(self) -> None:
         """Pass each reply to the event loop until the channel ends, then fail the session. Runs in its own thread."""
-        buffer, decode = b"", msgspec.json.Decoder(_Reply).decode
+        buffer, decode = bytearray(), msgspec.json.Decoder(_Reply).decode
         try:
             while data := self._channel.receive():
-                *lines, buffer = (buffer + data).split(b"\n")
-                for line in lines:
-                    self._call_in_loop(self._deliver, decode(line))
+                buffer += data
+                if b"\n" in data:  # a long reply arrives in many parts, and must not be searched again for each
+                    *lines, buffer = buffer.split(b"\n")
+                    for line in lines:
+                        self._call_in_loop(self._deliver, decode(line))
         except (OSError, msgspec.MsgspecError) as error:
             self._call_in_loop(self._fail, OSError(str(error)))
             return

@@ -37,7 +37,7 @@ def test_a_command_runs_on_the_node_and_reports_its_outcome(ground: RealGround) 
         assert (failed.returncode, failed.stdout, failed.stderr) == (3, "out\n", "err\n")
         with pytest.raises(subprocess.CalledProcessError, match=r"^n2: `no-such x` exited with status 127: no-such: "):
             node.run("no-such", "x")
-        flood = node.run("echo first; head -c 20000000 /dev/zero; echo last").stdout
+        flood = node.run("echo first; yes line | head -c 20000000; echo last").stdout
         assert (flood[:5], flood[-5:], "was removed" in flood) == ("first", "last\n", True)
         assert len(flood) < MAX_OUTPUT_BYTES + 100
         with pytest.raises(subprocess.TimeoutExpired) as timeout:
