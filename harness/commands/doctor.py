@@ -27,6 +27,7 @@ from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.environments.docker.run_resources import run_labels
+from splitbrain.harness.environments.user_namespace import open_user_namespace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import choose_environment
 
@@ -138,6 +139,14 @@ def _probe_user_namespaces() -> str:
     return "allowed" if os.geteuid() else "allowed (checked as root)"
 
 
+def _probe_other_users() -> str:
+    """Return which user ids the programs of local nodes can switch to. Raises `Missing` if there is only one."""
+    with open_user_namespace() as namespace:
+        if namespace.ids is None:
+            raise Missing("a single id")
+        return namespace.ids
+
+
 _PRIVATE_NETWORK_FLAGS = ("--user", "--map-root-user", "--net")
 
 LOSS_RULE = ("-s", "192.0.2.1", "-m", "statistic", "--mode", "random", "--probability", "0.5", "-j", "DROP")
@@ -245,6 +254,12 @@ CHECKS = (
         "NET_ADMIN in containers", "partitions with --env docker", "checked once the image exists", _probe_net_admin
     ),
     Requirement("user namespaces", "--env local", "allow them to this user, or run as root", _probe_user_namespaces),
+    Requirement(
+        "other users",
+        "programs that switch user with --env local",
+        f"{_APT_INSTALL} uidmap, and add this user to /etc/subuid and /etc/subgid",
+        _probe_other_users,
+    ),
     Requirement(
         "iptables",
         "partitions with --env local",

@@ -254,7 +254,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- processes
 
     async def start(self, node: Node) -> None:
-        command = self._system.checked_command(*self._adapter_arguments(node))
+        await self._start_processes(node, self._system.checked_command(*self._adapter_arguments(node)))
+
+    async def _start_processes(self, node: Node, command: list[str]) -> None:
         await self._call_agent(node, "start", command=command, variables=self._node_variables(node))
 
     def _node_variables(self, node: Node) -> dict[str, str]:

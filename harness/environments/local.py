@@ -1,7 +1,7 @@
 """The `local` environment: nodes are processes of this machine, in a private namespace (`reexec_in_namespace`).
 
 Each node, with its agent, has a network namespace of its own in there (`node_network_namespaces`), so it can run any
-program.
+program. It also has a private /tmp (`node_mounts`).
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, TypeVar
 
-from splitbrain.harness.environments import reexec_in_namespace
+import msgspec
+
+from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
@@ -26,12 +29,14 @@ from splitbrain.harness.environments.temporary_directories import ScratchDirecto
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 
+T = TypeVar("T")
+
 _PREFIX = "splitbrain-local-"
 _SHARED_MEMORY = "/dev/shm"
 """Nodes with libfaketime get their own, because it leaves files there when a process is killed."""
 _SHARED_MEGABYTES = 64
 _MOUNT_TIMEOUT_S = 10.0
-_NETWORK_SETUP_TIMEOUT_S = 30.0
+_NAMESPACE_TIMEOUT_S = 30.0
 
 
 class LocalEnvironment(AgentEnvironment):
@@ -55,6 +60,9 @@ class LocalEnvironment(AgentEnvironment):
         self._scratch: ScratchDirectory | None = None
         self._disks: list[str] = []
         self._networks: NodeNetworks | None = None
+        self._private_tmps: dict[Node, node_mounts.PrivateTmp] = {}
+        self._aliases: Path | None = None
+        """The directory in which the nodes' directories are mounted a second time, if other users need that."""
 
     @classmethod
     def why_unavailable(cls) -> str | None:
@@ -68,7 +76,7 @@ class LocalEnvironment(AgentEnvironment):
             )
         await self.reclaim_unrecorded(self.say)
         self._networks = await self._create_networks()
-        root = self._prepare_root()
+        root = await asyncio.to_thread(self._prepare_directories)
         for node, address in zip(self.nodes, self._networks.addresses, strict=True):
             self._locations[node] = NodeLocation(node, address, self._system.port, str(root / node), sys.executable)
         self._require_program()
@@ -78,6 +86,7 @@ class LocalEnvironment(AgentEnvironment):
             )
         if self._uses_faketime:
             await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
+        await gather_all(map(self._create_private_tmp, self.nodes))
         await self._connect_agents()
         await gather_all(self._start_first_time(node) for node in self.nodes)
 
@@ -93,25 +102,56 @@ class LocalEnvironment(AgentEnvironment):
     async def _create_networks(self) -> NodeNetworks:
         """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
         try:
-            return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NETWORK_SETUP_TIMEOUT_S)
+            return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NAMESPACE_TIMEOUT_S)
         except OSError as error:
             reason = f"the kernel provides no bridge with {len(self.nodes)} network namespaces ({error.strerror})"
             raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
 
-    def _prepare_root(self) -> Path:
-        """Return the directory for the nodes' files, creating a scratch directory if none was given."""
+    def _prepare_directories(self) -> Path:
+        """Create the nodes' directories, in a scratch directory if none was given. Return where nodes see them.
+
+        A program that switches to another user could not reach a directory below a private one, such as /root.
+        """
         if self._directory is None:
             self._scratch = ScratchDirectory(_PREFIX)
-            return self._scratch.path
-        return self._directory.resolve()
+            root = self._scratch.path
+        else:
+            root = self._directory.resolve()
+        directories = [root / node for node in self.nodes]
+        # The built-in Raft, the only system that can be simulated, never switches.
+        may_switch_user = user_namespace.has_other_users() and not self._system.supports_simulation
+        try:
+            for directory in directories:
+                directory.mkdir(parents=True, exist_ok=True)
+            if may_switch_user and not node_mounts.is_reachable_by_all(directories[0]):
+                self._aliases = node_mounts.mount_aliases(directories)
+        except OSError as error:
+            raise EnvironmentFailure(f"cannot prepare the nodes' directories in {root}: {error.strerror}") from error
+        return self._aliases or root
+
+    async def _create_private_tmp(self, node: Node) -> None:
+        """Create the node's mount namespace. It copies the current mounts, so all others must exist already."""
+        self._private_tmps[node] = await _change_mounts(node, node_mounts.PrivateTmp)
+        await self._show_machine_tmp(node)
+
+    async def _show_machine_tmp(self, node: Node) -> None:
+        """Show the node what is in the machine's /tmp now. The adapter may have put something there for it."""
+        if (private_tmp := self._private_tmps.get(node)) is not None:
+            await _change_mounts(node, private_tmp.show_machine_entries)
+
+    async def _start_processes(self, node: Node, command: list[str]) -> None:
+        await self._show_machine_tmp(node)
+        await super()._start_processes(node, command)
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        await self._show_machine_tmp(node)
+        return await super()._execute(node, command, stdin, timeout_s)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         assert self._networks is not None
         location = self._locations[node]
-        directory = Path(location.directory)
-        directory.mkdir(parents=True, exist_ok=True)
-        command = [*self._networks.command_prefix(location.address), *command]
-        return await asyncio.to_thread(PipeChannel, command, directory / "agent.log")
+        prefix = [*self._networks.command_prefix(location.address), *self._private_tmps[node].command_prefix()]
+        return await asyncio.to_thread(PipeChannel, [*prefix, *command], Path(location.directory, "agent.log"))
 
     async def _mount_disk(self, data: str, megabytes: int) -> None:
         """Mount a tmpfs, visible only in the namespace; the kernel removes it with the namespace."""
@@ -124,10 +164,23 @@ class LocalEnvironment(AgentEnvironment):
         while self._disks:
             await run_program("umount", self._disks.pop(), deadline_s=_MOUNT_TIMEOUT_S)
 
+    async def _release_directories(self) -> None:
+        """Close the nodes' mount namespaces, remove the aliases, and make the nodes' files removable for the user."""
+        while self._private_tmps:
+            self._private_tmps.popitem()[1].close()
+        if self._aliases is not None:
+            aliases, self._aliases = self._aliases, None
+            node_mounts.unmount(aliases)
+        await asyncio.to_thread(user_namespace.restore_ownership, self._kept_directories())
+
+    def _kept_directories(self) -> list[str]:
+        """Return the directories of the nodes, if they stay after the run."""
+        return [] if self._directory is None else [str(self._directory.resolve() / node) for node in self.nodes]
+
     async def teardown(self) -> bool:
         await self._begin_teardown()
         clean = True
-        for step in (self._clean_up_nodes, self._unmount_disks, self._remove_scratch):
+        for step in (self._clean_up_nodes, self._unmount_disks, self._release_directories, self._remove_scratch):
             try:
                 await step()
             except (EnvironmentFailure, OSError) as error:
@@ -143,7 +196,12 @@ class LocalEnvironment(AgentEnvironment):
         return f"its processes end with this one, and {HEAL_HINT}"
 
     def cleanup_record(self) -> Mapping[str, object]:
-        return {}  # the kernel removes the namespace and everything in it
+        return {"directories": self._kept_directories()}  # the kernel removes the namespace and everything in it
+
+    @classmethod
+    async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
+        directories = msgspec.convert(record.get("directories", []), list[str])
+        await asyncio.to_thread(user_namespace.restore_ownership, directories)
 
     @classmethod
     async def reclaim_unrecorded(cls, say: Callable[[str], None]) -> None:
@@ -166,6 +224,14 @@ class LocalEnvironment(AgentEnvironment):
                     continue
                 except OSError as error:
                     self.say(f"{node}: no {source.name}: {error.strerror}")
+
+
+async def _change_mounts(node: Node, work: Callable[[], T]) -> T:
+    """Return the result of `work`, which moves its thread into the node's mount namespace."""
+    try:
+        return await run_in_thread("mounts", work, _NAMESPACE_TIMEOUT_S)
+    except OSError as error:
+        raise EnvironmentFailure(f"{node}: cannot prepare a private /tmp: {error.strerror or 'timeout'}") from error
 
 
 class PipeChannel:

@@ -1,7 +1,7 @@
 """Re-execute a command inside private user, network and PID namespaces.
 
 This module contains `reexecute` (outside), the small supervisor that is process 1 (inside), and the pipe between them.
-It imports nothing from this project, because process 1 runs this file as a script.
+It imports nothing from this project at the top, because process 1 runs this file as a script.
 
     reexecute ── unshare ── supervisor (process 1) ── the command
         └───────── pipe ────────┘
@@ -11,6 +11,7 @@ Process 1 then exits and the kernel kills everything else in the namespace, so n
 through the pipe because `unshare --fork` blocks SIGINT and SIGTERM.
 
 Root is not needed: the caller is mapped to root inside, which is enough for a loopback device and a packet filter.
+`user_namespace` maps further ids where it can.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 _NAMESPACE_VARIABLE = "SPLITBRAIN_NAMESPACE"
-_UNSHARE = ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc")
+_OTHER_NAMESPACES = ("--net", "--pid", "--fork", "--mount-proc")
+_UNSHARE = ("unshare", "--user", "--map-root-user", *_OTHER_NAMESPACES)
 _FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _PROBE_TIMEOUT_S = 5.0
 
@@ -69,13 +71,21 @@ def reexecute(argv: Sequence[str]) -> int:
 
     SIGINT, SIGTERM and SIGHUP are forwarded to the command, which decides how to end.
     """
+    from splitbrain.harness.environments.user_namespace import open_user_namespace
+
     read_end, write_end = os.pipe()
-    command = [*_UNSHARE, sys.executable, "-P", __file__, str(read_end), *argv]
+    command = ["unshare", *_OTHER_NAMESPACES, sys.executable, "-P", __file__, str(read_end), *argv]
     try:
         # In its own session, or Ctrl-C in a terminal would reach the command twice: directly and forwarded.
         with (
             _forward_signals(write_end),
-            subprocess.Popen(command, env=_child_environment(), pass_fds=[read_end], start_new_session=True) as unshare,
+            open_user_namespace() as users,
+            subprocess.Popen(
+                [*users.command_prefix, *command],
+                env=_child_environment(),
+                pass_fds=[read_end, *users.descriptors],
+                start_new_session=True,
+            ) as unshare,
         ):
             os.close(read_end)
             return _shell_exit_code(unshare.wait())

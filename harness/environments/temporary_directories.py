@@ -13,6 +13,8 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from splitbrain.harness.environments.user_namespace import restore_ownership
+
 
 class ScratchDirectory:
     """A locked temporary directory in $TMPDIR, else in /var/tmp: /tmp is often a tmpfs, where a sync proves nothing."""
@@ -47,6 +49,7 @@ def _remove_if_abandoned(path: Path) -> bool:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if not any(path.iterdir()):  # perhaps just created and not locked yet
             return False
+        restore_ownership([str(path)])
         shutil.rmtree(path)
     except BlockingIOError:  # its owner is alive
         return False

@@ -133,10 +133,14 @@ class LocalGround(RealGround):
 
     def left(self) -> list[str]:
         devices = set(socket.if_nameindex()) - set(self._before)
-        return processes_naming(str(self.directory)) + [name for _, name in devices]
+        directories = [str(self.directory), *(location.directory for location in self._environment._locations.values())]
+        return [
+            *(process for path in directories for process in processes_naming(path)),
+            *(name for _, name in devices),
+        ]
 
     async def kill_agent(self, node: Node) -> None:
-        command = f"harness.agent --directory {self.directory / node} "
+        command = f"harness.agent --directory {self._environment.location(node).directory} "
         for pid in await asyncio.to_thread(pids_of, command):
             os.kill(pid, signal.SIGKILL)
 
