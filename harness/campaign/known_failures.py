@@ -16,6 +16,7 @@ from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.systems.declared_failures import is_recovery_failure_of_crash
 from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 
@@ -120,6 +121,7 @@ class Baseline(msgspec.Struct, frozen=True):
 
         A legacy signature accepts every violation that its check found, because earlier releases stopped at the first.
         Unless `every_check` is set, the run's first legacy signature also accepts the failures of its other checks.
+        Earlier releases reported a crash only as a failure to recover from it, so that also accepts the crash.
         """
         if signature is None:
             return []
@@ -127,12 +129,19 @@ class Baseline(msgspec.Struct, frozen=True):
         covering = (
             [legacy_signature for legacy_signature in legacy if legacy_signature.checker == signature.checker]
             if self.every_check
-            else legacy[:1]
+            else sorted(legacy, key=lambda first: first.checker == "exits")[:1]  # it used to come after the others
         )
+        recovery = [failure for failure in row.failures if failure and is_recovery_failure_of_crash(failure, signature)]
+        inherited = [entry for failure in recovery for entry in self.find(row, failure)]
         return [
             entry
             for entry in self.failures
-            if (entry.signature == signature or (entry.is_legacy and entry.signature in covering))
+            if (
+                entry.signature == signature
+                or (entry.is_legacy and entry.signature in covering)
+                or is_recovery_failure_of_crash(entry.signature, signature)
+                or entry in inherited
+            )
             and entry.applies_to(row)
         ]
 

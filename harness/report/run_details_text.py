@@ -15,13 +15,14 @@ from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.saved_run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6
+_MAX_DETAILS_SHOWN = 5
 _KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
 
 
 def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
     """Render the details of one run: its verdict and reason, faults, statistics, and the command to repeat it.
 
-    The checks, the most frequent errors in its history, and the start of the first check's details are included.
+    The checks, the most frequent errors in its history, and the start of each check's details are included.
     """
     lines = [
         f"run            {store / row.run}",
@@ -38,8 +39,8 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
         f"kept           {_KEEPS_LABELS.get(row.keeps, row.keeps)}",
         *([f"to run again   {row.command}"] if row.command else []),
     ]
-    detail = next((check.detail for check in results.checks.values() if check.detail), "") if results else ""
-    return list(map(terminal, [*lines, *detail.splitlines()[:20]]))
+    details = [check.detail.splitlines()[:20] for check in results.checks.values() if check.detail] if results else []
+    return list(map(terminal, [*lines, *(line for detail in details[:_MAX_DETAILS_SHOWN] for line in detail)]))
 
 
 def _render_checks(results: SavedResults | None) -> list[str]:

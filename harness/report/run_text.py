@@ -33,6 +33,12 @@ _MEANING = {
     Verdict.UNKNOWN: "nothing is proven",
 }
 
+_FAILURE_MEANING = {
+    "exits": "a node crashed",
+    "recovery": "the cluster did not recover",
+    "log-patterns": "a node logged a fatal error",
+}
+
 SCREEN_LINES = 40
 """The length to which `render_screen` shortens a failing run."""
 
@@ -140,14 +146,16 @@ def verdict_line(results: Results) -> str:
 
 
 def meaning(verdict: Verdict, failed_checks: Collection[str], isolation: str | None = None) -> str:
-    """Return what a verdict says about the system, given the names of the checks that failed."""
+    """Return what a verdict says about the system, given the names of the checks that failed, in order."""
+    if next(iter(failed_checks), None) == "exits":
+        return _FAILURE_MEANING["exits"]
     if not failed_checks or "linearizable" in failed_checks:
         if isolation is not None and verdict is not Verdict.UNKNOWN:
             return f"these transactions {'satisfy' if verdict is Verdict.VALID else 'violate'} {isolation}"
         return _MEANING[verdict]
     if "invariants" in failed_checks:
         return "the nodes violated Raft's guarantees"
-    return "a node crashed" if "exits" in failed_checks else "the cluster did not recover"
+    return next((text for name, text in _FAILURE_MEANING.items() if name in failed_checks), "a custom check failed")
 
 
 def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:

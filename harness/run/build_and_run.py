@@ -17,6 +17,7 @@ from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.custom_check import find_ignored_checks
 from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
 
@@ -44,6 +45,8 @@ def run_test(
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = system_class(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
     test = settle_timeouts(test, system)
+    for name in find_ignored_checks(system):
+        say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")
     environment = choose_environment.create_environment(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)

@@ -1,4 +1,4 @@
-"""Check the cluster of a run: Raft's invariants, recovery after faults, and crashes of nodes.
+"""Check the cluster of a run: Raft's invariants, and recovery after faults.
 
 A check that could not be completed is `unknown`, never valid.
 """
@@ -21,13 +21,11 @@ from splitbrain.harness.run.client_error_counts import describe_last_error, find
 from splitbrain.harness.run.cluster_stalls import find_first_stall
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.liveness_violations import (
-    crash_violation,
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
     unserved_violation,
 )
-from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.run.violation_records import LivenessViolation, broken_invariants
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
@@ -102,16 +100,6 @@ def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:
     """Return a hint at the operation timeout if the last of the final operations timed out, else an empty string."""
     error = find_last_error(events)
     return describe_last_error(error, test.operation_timeout_s) if is_timeout_error(error) else ""
-
-
-def check_exits(exits: Sequence[Exit]) -> Check:
-    """Check that no node crashed, given the exits that no fault explains.
-
-    An exit with an outside cause makes the verdict unknown.
-    """
-    if crashes := [Failure(str(crash), "", crash_violation(crash)) for crash in exits if crash.is_crash]:
-        return failed_check(crashes)
-    return Check(Verdict.UNKNOWN, str(exits[0])) if exits else Check(Verdict.VALID, "no node crashed")
 
 
 def add_lease_caveat(check: Check) -> Check:

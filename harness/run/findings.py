@@ -9,7 +9,9 @@ import msgspec
 
 from splitbrain.checkers.history import Key
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.run.node_exits import Exit
+from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.log_patterns import FetchedLogs
+from splitbrain.harness.run.node_exits import Exit, ExitPolicy
 from splitbrain.harness.systems.client import Blocking
 
 
@@ -25,7 +27,10 @@ class Findings(msgspec.Struct):
     - `blocking`: the client methods that blocked their event loop.
     - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
     - `traces`: the directory of the Raft traces; None if the system writes none.
-    - `exits`, `stall_limit_s`: None unless node exits, or stalls of that length, are failures of this system.
+    - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
+    - `stall_limit_s`: None unless stalls of that length are failures of this system.
+    - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
+    - `custom_checks`: the row of each of the adapter's checks.
     """
 
     failure: str | None = None
@@ -41,3 +46,7 @@ class Findings(msgspec.Struct):
     exits: Sequence[Exit] | None = None
     stall_limit_s: float | None = None
     began_ns: int | None = None
+    exit_policy: ExitPolicy = ExitPolicy()
+    fatal_log_patterns: Sequence[str] = ()
+    logs: FetchedLogs | None = None
+    custom_checks: Mapping[str, Check] = {}

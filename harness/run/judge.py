@@ -14,12 +14,14 @@ from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares
-from splitbrain.harness.run.cluster_checks import add_lease_caveat, check_exits, check_raft_invariants, check_recovery
+from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares, find_last_error, is_timeout_error
+from splitbrain.harness.run.cluster_checks import add_lease_caveat, check_raft_invariants, check_recovery
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
+from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.node_exits import find_unexplained_exits
+from splitbrain.harness.run.log_patterns import check_log_patterns
+from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
@@ -33,6 +35,7 @@ class Results(msgspec.Struct, frozen=True):
     `digest` is equal for two simulated runs that behaved identically, and None on real nodes. `lines` has the line
     count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
     scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
+    `exits` lists the exits of nodes that no fault explains.
     """
 
     verdict: Verdict
@@ -54,6 +57,7 @@ class Results(msgspec.Struct, frozen=True):
     began_ns: int | None = None
     spellings: Spellings = Spellings()
     is_out_of_memory: bool = False
+    exits: Sequence[ExitRow] = ()
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -76,25 +80,30 @@ def judge(
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
-    liveness = _check_recovery_and_exits(test, findings, events)
-    if any(check.verdict is Verdict.INVALID for check in liveness.values()):
+    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
+    cluster_checks = _check_cluster(test, findings, events, exits)
+    if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
     checks = {
         "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
         **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
-        **liveness,
+        **cluster_checks,
         "nemesis": check_nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
         "stats": check_stats(test, events, findings.blocking),
     }
+    if any(map(findings.exit_policy.is_fatal_signal, exits)):
+        checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
         checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
-    # Report the first check that has the merged verdict. If the run was aborted, the recovery check takes precedence.
-    first = [checks["recovery"]] if findings.failure is not None else []
-    deciding = next(check for check in (*first, *checks.values()) if check.verdict == verdict)
     operations = count_operations(events)
+    # Report the first check that has the merged verdict, unless another says why the run tested nothing.
+    first = [checks["recovery"]] if findings.failure is not None else []
+    if not operations["ok"] and is_timeout_error(find_last_error(events)):
+        first.append(checks["stats"])
+    deciding = next(check for check in (*first, *checks.values()) if check.verdict == verdict)
     return Results(
         verdict=verdict,
         reason=deciding.reason,
@@ -104,6 +113,7 @@ def judge(
         errors=error_shares(events, operations["total"]),
         tested=test.tested,
         faults=faults,
+        exits=exit_rows(exits, findings.exit_policy),
         skipped=findings.skipped,
         leader_changes=leader_changes,
         seed=test.seed,
@@ -116,16 +126,18 @@ def judge(
     )
 
 
-def _check_recovery_and_exits(test: Test, findings: Findings, events: Sequence[Event]) -> dict[str, Check]:
-    """Check recovery and, if they were monitored, node exits. An outside kill leaves recovery untested."""
-    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
-    external_exits = [node_exit for node_exit in exits if not node_exit.is_crash]
-    if findings.interference is None and external_exits:
+def _check_cluster(test: Test, findings: Findings, events: Sequence[Event], exits: Sequence[Exit]) -> dict[str, Check]:
+    """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
+    policy, patterns = findings.exit_policy, findings.fatal_log_patterns
+    if findings.interference is None and (external_exits := policy.find_external(exits)):
         findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
-    return {
-        "recovery": check_recovery(test, findings, events),
-        **({"exits": check_exits(exits)} if findings.exits is not None else {}),
-    }
+    checks = {"recovery": check_recovery(test, findings, events)}
+    # In an aborted run, seeing no exit does not show that there was none.
+    if findings.exits is not None and (exits or findings.failure is None):
+        checks["exits"] = check_exits(exits, policy, patterns)
+    if patterns:
+        checks["log-patterns"] = check_log_patterns(patterns, findings.logs)
+    return {**checks, **findings.custom_checks}
 
 
 def count_operations(events: Sequence[Event]) -> dict[str, int]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -11,6 +11,8 @@ from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults_from_history import RecordedFault
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.declared_failures import CRASH_SIGNALS
 
 _POLL_S = 1.0
 _SURVIVABLE_DISK_FAULTS = ("slow", "lose", "torn")
@@ -34,6 +36,21 @@ class Exit(msgspec.Struct, frozen=True):
         """Whether the node itself failed, as opposed to its machine or another process ending it."""
         return self.ending.signal is None and self.ending.code not in _EXTERNAL_EXIT_CAUSES
 
+    @property
+    def crash_signal(self) -> str | None:
+        """The signal, such as SIGSEGV, that the process or the child of its shell got for a bug of its own."""
+        return CRASH_SIGNALS.get(self.ending.code)
+
+    @property
+    def role(self) -> str | None:
+        """The role of the process, if the node has several."""
+        return getattr(self.ending, "role", None) or None
+
+    @property
+    def last_lines(self) -> Sequence[str]:
+        """The last lines that the node had printed, as far as they are known."""
+        return self.ending.last_lines or ((self.ending.words,) if self.ending.words else ())
+
     def __str__(self) -> str:
         ending, when = self.ending, f"at about {self.latest_ns / 1e9:.1f} s"
         if ending.signal is not None:
@@ -43,13 +60,47 @@ class Exit(msgspec.Struct, frozen=True):
         return f"{self.node} exited with status {ending.code} {when}, {cause}{output}"
 
 
+class ExitPolicy(msgspec.Struct, frozen=True):
+    """Which exits fail a run. The defaults are those of the built-in Raft.
+
+    `is_strict` is `System.node_exit_is_failure`. `fails_on_signals` is false only for the built-in Raft: it is written
+    in Python, so a crash signal says nothing about its code.
+    """
+
+    is_strict: bool = True
+    fails_on_signals: bool = False
+    expected: Collection[str | int] = ()
+
+    @classmethod
+    def from_system(cls, system: System) -> ExitPolicy:
+        return cls(system.node_exit_is_failure, not system.supports_simulation, system.expected_exits)
+
+    def is_expected(self, node_exit: Exit) -> bool:
+        """Return whether the adapter declares the exit's signal or status."""
+        return node_exit.crash_signal in self.expected or node_exit.ending.code in self.expected
+
+    def is_fatal_signal(self, node_exit: Exit) -> bool:
+        """Return whether the exit fails the run because of its signal."""
+        return self.fails_on_signals and node_exit.crash_signal is not None and not self.is_expected(node_exit)
+
+    def is_failure(self, node_exit: Exit) -> bool:
+        """Return whether the exit fails the run."""
+        is_forbidden = self.is_strict and node_exit.is_crash and not self.is_expected(node_exit)
+        return is_forbidden or self.is_fatal_signal(node_exit)
+
+    def find_external(self, exits: Sequence[Exit]) -> list[Exit]:
+        """Return the exits that must have an outside cause, because nodes of this system never exit in that way."""
+        unexpected = [node_exit for node_exit in exits if self.is_strict and not self.is_expected(node_exit)]
+        return [node_exit for node_exit in unexpected if not self.is_failure(node_exit)]
+
+
 class ExitMonitor:
     """Collects the exits of an environment's nodes in `exits`."""
 
     def __init__(self, environment: Environment) -> None:
         self.exits: list[Exit] = []
         self._environment = environment
-        self._seen_counts: Counter[Node] = Counter()
+        self._seen_counts: Counter[tuple[Node, int, int]] = Counter()
         self._last_poll_ns = 0
 
     async def poll_forever(self) -> None:
@@ -63,14 +114,19 @@ class ExitMonitor:
         environment = self._environment
         since_ns, began_ns = self._last_poll_ns, environment.now_ns()
         for node, endings in (await environment.on_all(environment.nodes, environment.unexpected_exits)).items():
-            new = endings[self._seen_counts[node] :]
-            self._seen_counts[node] += len(new)
-            for ending in new:
-                if ending.words is None and not await environment.is_running(node):
+            # Exits are told apart by pid and status, since systemd forgets old ones. All containers have pid 0.
+            counts: Counter[tuple[Node, int, int]] = Counter()
+            for ending in tuple(endings):
+                key = node, ending.pid, ending.code
+                counts[key] += 1
+                is_new = counts[key] > self._seen_counts[key]
+                if is_new and ending.words is None and not await environment.is_running(node):
                     ending = ending._replace(words=await environment.last_log_line(node))
-                self.exits.append(
-                    Exit(node, ending, ending.time_ns or since_ns, ending.time_ns or environment.now_ns())
-                )
+                if counts[key] > self._seen_counts[key]:  # another poll may have added it meanwhile
+                    self._seen_counts[key] += 1
+                    self.exits.append(
+                        Exit(node, ending, ending.time_ns or since_ns, ending.time_ns or environment.now_ns())
+                    )
         self._last_poll_ns = began_ns
 
 

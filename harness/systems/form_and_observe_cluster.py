@@ -14,6 +14,8 @@ from splitbrain.harness.systems.base import NodeStatus, Problem, System
 from splitbrain.harness.systems.timeouts import describe_setting
 
 _POLL_S = 0.1
+_EXIT_POLL_NS = 2_000_000_000
+"""How often an unhealthy cluster is searched for a node that is gone."""
 
 MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
 """The hint for an adapter whose command starts a daemon and exits."""
@@ -130,19 +132,39 @@ class Cluster(msgspec.Struct, frozen=True):
     async def wait_healthy(self, limit_s: float) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
 
-        Returns None on success, or the problem after `limit_s`. Raises `EnvironmentFailure` if the machine of a silent
-        node is lost, which is not the cluster's fault.
+        Returns None on success, or the problem after `limit_s`, or as soon as a node is gone for good. Raises
+        `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault.
         """
         nodes, target_by_term = self.environment.nodes, dict[int, int]()
         deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
+        next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
         while True:
             statuses = await self.statuses()
             problem = self.system.problem(nodes, statuses) or _find_lagging_nodes(statuses, target_by_term)
             if problem is None:
                 return None
+            if self.environment.now_ns() >= next_look_ns:
+                next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
+                if await self._has_lost_node([node for node in nodes if node not in statuses]):
+                    deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.joined([problem, *await self._describe_exits(), *self._describe_status_timeouts()])
             await self.environment.sleep(_POLL_S)
+
+    async def _has_lost_node(self, silent: Sequence[Node]) -> bool:
+        """Return whether one of the silent nodes has exited, nothing will restart it, and the cluster needs it.
+
+        Systemd or a container engine may restart a node that the harness did not create. An adapter with its own
+        `problem` may accept a cluster that lacks a node. Simulated runs must repeat exactly, and waiting costs little.
+        """
+        environment, system = self.environment, self.system
+        may_be_restarted = environment.is_formed or system.service is not None
+        if environment.is_simulated or may_be_restarted or type(system).problem is not System.problem:
+            return False
+        for node in silent:
+            if not await environment.is_running(node) and await environment.unexpected_exits(node):
+                return True
+        return False
 
     def _describe_status_timeouts(self) -> list[Problem]:
         """Return a hint if `status` timed out on any node. It has no rule, so it does not change a signature."""

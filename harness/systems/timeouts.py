@@ -6,12 +6,13 @@ Each has two names: the option `startup_timeout` (`--startup-timeout`) overrides
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 
-MAX_TIMEOUT_S: Final = 1e7
+_MAX_TIMEOUT_S = 1e7
 
 SOCKET_TIMEOUT_S: Final = 5.0
 """The least timeout on the sockets of built-in adapters. It only frees the threads of calls that were abandoned."""
@@ -47,14 +48,17 @@ def read_timeouts(system: object, overrides: Mapping[str, object] | None = None)
     values = {}
     for option, default in DEFAULT_TIMEOUTS._asdict().items():
         value = (overrides or {}).get(option) or getattr(system, f"{option}_s")
-        if isinstance(value, property):
-            value = default
-        if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= MAX_TIMEOUT_S:
-            expected = f"a number of seconds greater than 0 and at most {MAX_TIMEOUT_S:.0f}"
-            name = getattr(system, "name", "")
-            raise UsageError(f"--system {name}: {option}_s must be {expected}, not {short(repr(value))}")
-        values[option] = float(value)
+        where = f"--system {getattr(system, 'name', '')}: {option}_s"
+        values[option] = default if isinstance(value, property | cached_property) else require_seconds(value, where)
     return Timeouts(**values)
+
+
+def require_seconds(value: object, where: str) -> float:
+    """Return the value of a timeout. Raises a `UsageError` that begins with `where` if it is not a valid one."""
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= _MAX_TIMEOUT_S:
+        expected = f"a number of seconds greater than 0 and at most {_MAX_TIMEOUT_S:.0f}"
+        raise UsageError(f"{where} must be {expected}, not {short(repr(value))}")
+    return float(value)
 
 
 def choose_socket_timeout_s(system: object) -> float:

@@ -1,0 +1,71 @@
+"""Crash signals, and what an adapter declares about failures of its nodes: expected exits and fatal log patterns."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.failure_signature import Signature
+
+CRASH_SIGNALS: Final = {
+    132: "SIGILL",
+    133: "SIGTRAP",
+    134: "SIGABRT",
+    135: "SIGBUS",
+    136: "SIGFPE",
+    139: "SIGSEGV",
+    159: "SIGSYS",
+}
+"""The signals that a program gets for its own bugs, by the exit status that a shell or a container engine reports.
+
+That is 128 plus the signal's number on Linux, where all nodes run.
+"""
+
+_MAX_EXIT_STATUS = 255
+
+
+def format_crash_rule(signal: str) -> str:
+    """Return the rule in the signature of a crash. Baselines store it, so it must never change."""
+    return f"a node crashed with {signal}"
+
+
+def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
+    """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
+    if (failure.checker, crash.checker) != ("recovery", "exits"):
+        return False
+    return any(
+        failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
+        for status, signal in CRASH_SIGNALS.items()
+        if crash.rule == format_crash_rule(signal)
+    )
+
+
+def validate_expected_exits(system: str, exits: object) -> None:
+    """Raise `UsageError` unless `exits` is a list of crash signals and exit statuses."""
+    where = f"--system {system}: expected_exits"
+    if isinstance(exits, str) or not isinstance(exits, Collection):
+        raise UsageError(f'{where} must be a list such as ["SIGABRT"], not {short(repr(exits))}')
+    for entry in exits:
+        # `signal.SIGABRT` is an integer too, but not the status of an abort.
+        if not (entry in CRASH_SIGNALS.values() or (type(entry) is int and 0 <= entry <= _MAX_EXIT_STATUS)):
+            names = ", ".join(f'"{name}"' for name in CRASH_SIGNALS.values())
+            raise UsageError(f"{where}: {short(repr(entry))} must be an exit status or one of {names}")
+
+
+def validate_log_patterns(system: str, patterns: object) -> None:
+    """Raise `UsageError` unless `patterns` is a list of regular expressions, none of which matches an empty line."""
+    where = f"--system {system}: fatal_log_patterns"
+    if isinstance(patterns, str) or not isinstance(patterns, Collection):
+        raise UsageError(f'{where} must be a list such as ["panic"], not {short(repr(patterns))}')
+    for pattern in patterns:
+        if not isinstance(pattern, str):
+            raise UsageError(f"{where}: {short(repr(pattern))} must be a string; write flags inline, as in (?i)panic")
+        try:
+            matches_empty_line = re.search(pattern, "") is not None
+        except (re.error, OverflowError) as error:
+            raise UsageError(f"{where}: {short(repr(pattern))} is not a regular expression: {error}") from None
+        if matches_empty_line:
+            raise UsageError(f"{where}: {short(repr(pattern))} matches even an empty line; make it more specific")

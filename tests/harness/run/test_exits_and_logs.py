@@ -1,0 +1,153 @@
+"""Exits of any system are reported, crash signals fail the run, and so do log lines that match a fatal pattern."""
+
+from __future__ import annotations
+
+import signal
+import time
+
+import pytest
+
+from splitbrain import Event, System, Verdict
+from splitbrain.harness.agent.node_process import decode_exit_status
+from splitbrain.harness.campaign.known_failures import SCHEMA, AcceptedFailure, Baseline, Scope
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failure_signature import Signature, all_signatures
+from splitbrain.harness.run.findings import Findings
+from splitbrain.harness.run.judge import judge
+from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
+from splitbrain.harness.run.node_exits import Exit, ExitPolicy
+from splitbrain.harness.run.replay_artefact import first_signature
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.testing.define_from_keywords import define_case
+from support.quirky_system import run_json, write_adapter
+
+ADAPTER = ExitPolicy.from_system(System())
+
+
+def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 7", "  at 0x7f00"), node="n1", pid=7):
+    kinds = enumerate(["invoke", "ok"])
+    events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
+    exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
+    findings = Findings(unserved=[], exits=exits, exit_policy=policy)
+    return judge(define_case(seed=1, nemesis="none"), findings, events, 0)
+
+
+@pytest.mark.parametrize("name", ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGILL", "SIGFPE", "SIGTRAP", "SIGSYS"])
+def test_a_crash_has_one_signature_whether_or_not_a_shell_reports_it(name):
+    number = signal.Signals[name]
+    direct, wrapped = judge_exit(-number), judge_exit(128 + number, lines=("other",), node="n2", pid=9)
+    assert direct.verdict is wrapped.verdict is Verdict.INVALID
+    assert name in direct.reason
+    assert direct.reason.endswith("panic: no space for key 7")
+    assert first_signature(direct) == first_signature(wrapped) == Signature("exits", f"a node crashed with {name}")
+
+
+@pytest.mark.parametrize(
+    ("status", "policy"),
+    [(0, ADAPTER), (1, ADAPTER), (-6, ExitPolicy(False, True, ["SIGABRT"])), (3, ExitPolicy(True, True, [3]))],
+)
+def test_other_exits_are_reported_without_failing_the_run(status, policy):
+    results = judge_exit(status, policy)
+    assert results.verdict is Verdict.VALID
+    assert "panic: no space" in results.checks["exits"].detail
+    assert [(row.node, row.is_failure, len(row.last_lines)) for row in results.exits] == [("n1", False, 3)]
+
+
+def test_a_signal_is_not_blamed_on_the_built_in_raft():
+    assert judge_exit(-signal.SIGSEGV, ExitPolicy.from_system(Raft())).verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("attributes", "told"),
+    [
+        ({"expected_exits": "SIGABRT"}, "must be a list"),
+        ({"expected_exits": ["ABORT"]}, "'ABORT' must be an exit status or one of"),
+        ({"expected_exits": [signal.SIGABRT]}, "must be an exit status or one of"),
+        ({"fatal_log_patterns": "panic"}, "must be a list"),
+        ({"fatal_log_patterns": ["("]}, "is not a regular expression"),
+        ({"fatal_log_patterns": ["panic|"]}, "matches even an empty line"),
+        ({"fatal_log_patterns": [b"panic"]}, "must be a string"),
+    ],
+)
+def test_bad_declarations_are_refused(attributes, told):
+    with pytest.raises(UsageError, match=told):
+        type("Bad", (System,), attributes)
+
+
+@pytest.mark.parametrize(
+    ("entry", "every_check", "is_accepted"),
+    [
+        (AcceptedFailure(Signature("recovery", "a node was ended by SIGSEGV"), scope=Scope("kv", None)), True, True),
+        (AcceptedFailure(Signature("recovery", "legacy")), True, True),
+        (AcceptedFailure(Signature("recovery", "legacy")), False, True),
+        (AcceptedFailure(Signature("recovery", "a node was ended by SIGABRT"), scope=Scope("kv", None)), True, False),
+    ],
+)
+def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(entry, every_check, is_accepted):
+    crash = Signature("exits", "a node crashed with SIGSEGV")
+    row = Row(
+        run="run",
+        cell=Cell(env="local", system="kv"),
+        seed=1,
+        verdict=Outcome.INVALID,
+        reason="",
+        signatures=(crash, Signature("recovery", "a node was ended by SIGSEGV")),
+        legacy_signatures=(crash, Signature("recovery", "legacy")),
+        began=0,
+        seconds=1,
+    )
+    baseline = Baseline(SCHEMA, [entry], every_check=every_check)
+    assert [baseline.accepts(row, failure) for failure in row.failures] == [is_accepted] * 2
+
+
+def write_logs(run, **texts):
+    for node, text in texts.items():
+        (run / node).mkdir()
+        (run / node / "node.log").write_bytes(text)
+    return measure_logs(run, ["n1", "n2"], ["node.log"])
+
+
+def test_each_matching_pattern_has_its_own_signature(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ok\n\xff\ncorrupt page 7\r\n", n2=b"x" * 5000 + b" panic \x1b[0m")
+    check = check_log_patterns([r"page \d$", "absent", "panic"], logs)
+    assert check.reason.endswith("n1/node.log:3: corrupt page 7")
+    assert check.others[0].reason.endswith(r"xx panic \x1b[0m")
+    assert [found.rule for found in all_signatures("", check)] == [r"a line matches page \d$", "a line matches panic"]
+
+
+def test_a_missing_log_makes_the_verdict_unknown(tmp_path):
+    check = check_log_patterns(["panic"], write_logs(tmp_path, n1=b""))
+    assert check.verdict is Verdict.UNKNOWN
+    assert "n2/node.log" in check.reason
+
+
+def test_lines_printed_during_teardown_do_not_count(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ok\n", n2=b"ok\n")
+    (tmp_path / "n1" / "node.log").write_text("ok\npanic: a peer is gone\n")
+    assert check_log_patterns(["panic"], logs).verdict is Verdict.VALID
+
+
+@pytest.mark.slow
+def test_a_segfault_is_the_reason_and_nobody_waits_for_the_node(tmp_path):
+    began = time.monotonic()
+    results = run_json(write_adapter(tmp_path, "fatal_log_patterns = ['^panic']"), "--tuning", "end=SIGSEGV")
+    assert time.monotonic() - began < 50
+    assert results["reason"].startswith("n1 crashed with SIGSEGV")
+    assert results["reason"].endswith("panic: index out of range")
+    assert results["exits"][0]["last_lines"][-1].endswith("in main.go:17")
+    assert results["checks"]["recovery"]["violation"]["rule"] == "a node was ended by SIGSEGV"
+    assert "n1/node.log:2: panic" in results["checks"]["log-patterns"]["reason"]
+
+
+@pytest.mark.slow
+def test_a_crash_during_startup_is_invalid(tmp_path):
+    results = run_json(write_adapter(tmp_path), "--tuning", "end=at-start")
+    assert (results["verdict"], results["exits"][0]["signal"]) == ("invalid", "SIGSEGV")
+
+
+@pytest.mark.slow
+def test_an_expected_abort_matters_only_through_recovery(tmp_path):
+    results = run_json(write_adapter(tmp_path, "expected_exits = ['SIGABRT']"), "--tuning", "end=SIGABRT")
+    assert [results["checks"][name]["verdict"] for name in ("exits", "recovery")] == ["valid", "invalid"]
