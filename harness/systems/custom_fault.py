@@ -28,7 +28,7 @@ class Fault:
     """
 
     name: str
-    """The name in `--nemesis` and in the history. Defaults to the class name: `flush-cache` for `FlushCache`."""
+    """The name in `--nemesis` and in the history. Defaults to the class name in lower case."""
     timeout_s: float = 30.0
     """How long one call of `start` or `stop` may take."""
     system: System
@@ -37,7 +37,7 @@ class Fault:
     def __init_subclass__(cls) -> None:
         """Default `name` to the class name."""
         if "name" not in vars(cls):
-            cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
+            cls.name = cls.__name__.lower().lstrip("_")
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Inject the fault at `node`, one of `nodes`, and return evidence that it took effect, such as a response.

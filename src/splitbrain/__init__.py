@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.client import Indefinite as Indefinite
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
+    from splitbrain.harness.systems.custom_check import Check as Check
     from splitbrain.harness.systems.custom_fault import Fault as Fault
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
     from splitbrain.harness.testing.history_recorder import Recorder as Recorder
@@ -73,6 +74,7 @@ _MODULES = {
     "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
+    "harness.systems.custom_check": ("Check",),
     "harness.systems.custom_fault": ("Fault",),
     "harness.testing.assertions": ("assert_linearizable",),
     "harness.testing.history_recorder": ("Recorder",),

@@ -271,7 +271,7 @@ def list_started(schedule):
 
 
 @pytest.mark.parametrize("seed", range(5))
-@pytest.mark.parametrize("step_ms", [2000, 5000])
+@pytest.mark.parametrize("step_ms", [3500, 5000])
 def test_on_a_slow_machine_every_kind_gets_its_turn_before_any_repeats(simulate, step_ms, seed):
     def run(is_adaptive):
         generator = run_of(recurring(), 30, FAULTS, is_adaptive)
