@@ -99,6 +99,9 @@ class ProcessSample(NamedTuple):
     log_bytes: int = 0
 
 
+NO_ROLE = ""
+"""Stands for the role of the only command of a node without roles."""
+
 MAX_LAST_LINES = 40
 """Enough for a message and the stack trace that follows it."""
 
@@ -116,3 +119,5 @@ class ProcessExit(NamedTuple):
     """`words` is the last line of the log, and `time_ns` the time of the exit in the history, where these are known."""
     last_lines: tuple[str, ...] = ()
     """The last lines that the node had printed when the process exited, at most `MAX_LAST_LINES`."""
+    role: str | None = None
+    """The role of the process, if the node has roles."""

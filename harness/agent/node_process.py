@@ -52,14 +52,24 @@ class NodeProcess(Process):
         """The processes that were seen listening on the node's port, and that the agent has not terminated."""
 
     def kill(self, deadline_s: float) -> int | None:
-        self._record_intended_exit()
+        self.record_intended_exit()
         return super().kill(deadline_s)
 
     def stop(self, deadline_s: float) -> int | None:
-        self._record_intended_exit()
+        self.record_intended_exit()
         return super().stop(deadline_s)
 
-    def _record_intended_exit(self) -> None:
+    def terminate(self) -> None:
+        """Ask the processes to exit, even if they are stopped, without waiting for them."""
+        self.record_intended_exit()
+        self.signal(signal.SIGTERM)
+        self.signal(signal.SIGCONT)
+
+    def record_listeners(self, pids: Iterable[int]) -> None:
+        """Add to `listener_pids`, so that the death of a daemon counts as an exit of the node."""
+        self.listener_pids.update(pids)
+
+    def record_intended_exit(self) -> None:
         """Record that the agent is about to terminate the node, so that the exit is not reported as a crash."""
         self.listener_pids -= {
             pid for pid in self.listener_pids if (state := read_process_state(pid)) and state.is_alive
@@ -70,14 +80,14 @@ class NodeProcess(Process):
 
     def unexpected_exits(self) -> list[ProcessExit]:
         """Return the known exits of the process that no agent caused."""
-        intended = set(map(int, _read_lines(self._intended_exits_file)))
+        intended = set(map(int, read_lines(self._intended_exits_file)))
         return [decode_exit_status(pid, status) for pid, status in self._exit_statuses() if pid not in intended]
 
     def has_exited_unexpectedly(self) -> bool:
         """Return whether the process has exited without an agent causing it."""
         if self.state() is not None:
             return False
-        last = [int(line.split()[0]) for line in _read_lines(self.pid_file)]
+        last = [int(line.split()[0]) for line in read_lines(self.pid_file)]
         return any(process_exit.pid in last for process_exit in self.unexpected_exits())
 
     @abstractmethod
@@ -142,7 +152,7 @@ class NodeTree(NodeProcess):
         """
         # If the supervisor exited without recording the command's status, both were killed together. Check the
         # supervisor before reading its records, because it may write a record and exit between the two steps.
-        last = _read_lines(self.pid_file)[-1:] if self.state() is None and self._supervisor.state() is None else []
+        last = read_lines(self.pid_file)[-1:] if self.state() is None and self._supervisor.state() is None else []
         daemons = [
             (pid, status) for pid, status in _read_statuses(self._orphan_exits_file) if pid in self.listener_pids
         ]
@@ -153,10 +163,10 @@ class NodeTree(NodeProcess):
 
 def _read_statuses(path: Path) -> list[tuple[int, int]]:
     """Return the (pid, exit status) pairs in the file, one per line; [] if it is missing."""
-    return [(int(pid), int(status)) for pid, status in map(str.split, _read_lines(path))]
+    return [(int(pid), int(status)) for pid, status in map(str.split, read_lines(path))]
 
 
-def _read_lines(path: Path) -> list[str]:
+def read_lines(path: Path) -> list[str]:
     """Return the lines of an ASCII file; [] if it is missing."""
     try:
         return path.read_text(encoding="ascii").splitlines()

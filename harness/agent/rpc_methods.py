@@ -13,7 +13,7 @@ import json
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +27,7 @@ from .local_addresses import Addresses, find_local_addresses, is_ipv6, is_routab
 from .log_reader import LogFollower, count_printed_bytes, read_last_lines
 from .measurement_types import (
     MAX_LAST_LINES,
+    NO_ROLE,
     CpuQuota,
     DiskCounts,
     Listener,
@@ -39,12 +40,14 @@ from .measurement_types import (
     Slowdown,
 )
 from .node_commands import NodeCommands
+from .node_process import NodeProcess
 from .node_supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
 from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .port_listeners import Port
 from .procfs import read_process_state
 from .read_cpu_quota import read_cpu_quota
+from .role_trees import RoleTrees
 from .systemd_service import open_node_process
 from .trace_follower import TraceFollower
 
@@ -83,7 +86,7 @@ class Agent:
         self._probe_port: int = options.probe_port
         self._filters = Filters(options.prefix, options.control_port, options.probe_port)
         self._probe = Probe(self._address, options.probe_port)
-        self._port = Port(options.port, self._address if self._probe.has_address else "", self._node.tree)
+        self._port = Port(options.port, self._address if self._probe.has_address else "", lambda: self._node.tree())
 
     def answer(self, request: Arguments) -> object:
         """Call the method that the request's verb names, and return its result."""
@@ -95,20 +98,37 @@ class Agent:
 
     # -- the node's process
 
-    def start(self, command: list[str], variables: dict[str, str]) -> None:
-        """Start the node's command with these environment variables unless it is running. Output goes to its log."""
-        self._node.start(command, self._directory, self._directory / _LOG_FILE, variables)
+    def start(self, command: list[str], variables: dict[str, str], role: str = NO_ROLE) -> None:
+        """Start the command of the node, or of one of its roles, unless it is running. Output goes to the log."""
+        process = self._node
+        if role != NO_ROLE:
+            self._node = self._node if isinstance(self._node, RoleTrees) else RoleTrees(self._directory)
+            process = self._node.add_role(role)
+        process.start(command, self._directory, self._directory / _LOG_FILE, variables)
+
+    @property
+    def _roles(self) -> Mapping[str, NodeProcess]:
+        return self._node.roles if isinstance(self._node, RoleTrees) else {}
+
+    def _find_process(self, role: str) -> NodeProcess | None:
+        """Return the processes of the role, or of the whole node for `NO_ROLE`; None if the node has no such role."""
+        return self._node if role == NO_ROLE else self._roles.get(role)
+
+    def terminate(self) -> None:
+        """Begin to stop the node gracefully, without waiting for it."""
+        self._node.terminate()
 
     def stop(self) -> int | None:
         """Stop the node gracefully and wait for it. Return its pid, or None if it was not running."""
         return self._node.stop(_DEADLINE_S)
 
-    def kill(self, request: str) -> int | None:
-        """SIGKILL the node. Return its pid, or None if it was not running.
+    def kill(self, request: str, role: str = NO_ROLE) -> int | None:
+        """SIGKILL the node, or one of its roles. Return its pid, or None if it was not running.
 
         `request` is a unique id, by which a retry gets the same reply as the request that killed the node.
         """
-        pid = self._node.kill(_DEADLINE_S)
+        process = self._find_process(role)
+        pid = process.kill(_DEADLINE_S) if process else None
         if pid is None:
             return _read_counts(self._directory / _LAST_KILL_FILE).get(request)
         self.write(_LAST_KILL_FILE, json.dumps({request: pid}))
@@ -123,9 +143,10 @@ class Agent:
             else:
                 path.unlink()
 
-    def pause(self) -> int | None:
-        """SIGSTOP the node's processes. Return its pid, or None if it was not running."""
-        return self._node.pause(_DEADLINE_S)
+    def pause(self, role: str = NO_ROLE) -> int | None:
+        """SIGSTOP the processes of the node, or of one of its roles. Return its pid, or None if it was not running."""
+        process = self._find_process(role)
+        return process.pause(_DEADLINE_S) if process else None
 
     def resume(self) -> int | None:
         """SIGCONT the node's processes. Return its pid, or None if it was not running."""
@@ -265,6 +286,11 @@ class Agent:
         temporary.write_text(text, encoding="utf-8")
         temporary.replace(path)
 
+    def append_log(self, text: str) -> None:
+        """Append text to the node's log."""
+        with (self._directory / _LOG_FILE).open("a", encoding="utf-8") as log:
+            log.write(text)
+
     def fill(self, full: bool) -> None:
         """Fill the node's dedicated data disk, or release the space again."""
         (disk_space.fill if full else disk_space.free)(self._data_directory)
@@ -314,19 +340,30 @@ class Agent:
         node, listeners = self._node.state(), self._port.listeners()
         ports = PortUse(listeners, () if listeners else self._port.candidate_endpoints())
         measured = {type(measurement).__name__: measurement for measurement in (ports, *self._measure(filters))}
-        is_stopped = (
-            node is not None
-            and node.code == "T"
-            and self._node.is_stopped()
-            and all(listener.is_stopped for listener in listeners)
-        )
         return {
             "pid": node.pid if node else None,
-            "paused": is_stopped and not self._slow_process.state(),
+            "paused": self._is_paused(self._node, listeners),
             "caught": filters.caught,
             "probes": filters.probes,
             "measured": measured,
+            "roles": {role: self._observe_role(role, listeners) for role in self._roles},
         }
+
+    def _observe_role(self, role: str, listeners: Sequence[Listener]) -> dict[str, object]:
+        """Return the state of a role as `observe` does, with the listeners that do not belong to another role."""
+        process, others = self._roles[role], [tree for name, tree in self._roles.items() if name != role]
+        state, own = process.state(), _exclude_listeners(listeners, others)
+        return {
+            "pid": state.pid if state else None,
+            "paused": self._is_paused(process, own),
+            "measured": {PortUse.__name__: PortUse(own)},
+        }
+
+    def _is_paused(self, process: NodeProcess, listeners: Sequence[Listener]) -> bool:
+        """Return whether the whole tree and the listeners are stopped, and not by the fault `slow`."""
+        state = process.state()
+        is_stopped = state is not None and state.code == "T" and process.is_stopped()
+        return is_stopped and all(listener.is_stopped for listener in listeners) and not self._slow_process.state()
 
     def _measure(self, filters: FilterCounts) -> Iterator[Measurement]:
         """Return one measurement of each kind that applies now."""
@@ -361,7 +398,7 @@ class Agent:
     def sample(self) -> ProcessSample:
         """Return the state of the node's process, and the length of its log."""
         node = self._node.state()
-        is_paused = node is not None and node.code == "T" and not self._slow_process.state()
+        is_paused = self._is_paused(self._node, ())
         return ProcessSample(node is not None, is_paused, count_printed_bytes(self._directory / _LOG_FILE))
 
     def unattended(self) -> tuple[Listener, ...]:
@@ -370,9 +407,9 @@ class Agent:
         Every call also records the current listeners in `NodeProcess.listener_pids`.
         """
         has_exited, listeners = self._node.has_exited_unexpectedly(), self._port.listeners()
-        # so that a daemon's death counts as an exit of the node
-        self._node.listener_pids |= {listener.pid for listener in listeners}
-        return listeners if has_exited else ()
+        self._node.record_listeners(listener.pid for listener in listeners)
+        running_roles = [tree for tree in self._roles.values() if tree.state()]
+        return _exclude_listeners(listeners, running_roles) if has_exited else ()
 
     def endings(self) -> list[ProcessExit]:
         """Return the exits of the node's process that no agent caused, each with the last lines before it."""
@@ -411,6 +448,12 @@ class Agent:
 
 
 _VERBS = frozenset(name for name in vars(Agent) if not name.startswith("_")) - {"answer"}
+
+
+def _exclude_listeners(listeners: Sequence[Listener], owners: Sequence[NodeProcess]) -> tuple[Listener, ...]:
+    """Return the listeners that belong to none of these trees."""
+    pids = {process.pid for owner in owners for process in owner.tree()}
+    return tuple(listener for listener in listeners if listener.pid not in pids)
 
 
 def _read_counts(path: Path) -> dict[str, int]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from .node_process import NodeProcess, NodeTree
 from .pid_file_process import ProcessError, wait_until
 from .procfs import ProcessState, read_process_state
+from .role_trees import ROLES_DIRECTORY, RoleTrees
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))
@@ -21,8 +22,10 @@ _CLD_EXITED = 1
 
 
 def open_node_process(directory: Path, unit: str) -> NodeProcess:
-    """Return the node whose files are in `directory`: a systemd unit if `unit` is set, else a supervised tree."""
-    return SystemdService(unit, directory) if unit else NodeTree(directory)
+    """Return the node whose files are in `directory`: a systemd unit if `unit` is set, else supervised trees."""
+    if unit:
+        return SystemdService(unit, directory)
+    return RoleTrees(directory) if (directory / ROLES_DIRECTORY).exists() else NodeTree(directory)
 
 
 class SystemdService(NodeProcess):
@@ -72,7 +75,7 @@ class SystemdService(NodeProcess):
 
     def kill(self, deadline_s: float) -> int | None:
         """SIGKILL the unit's processes, and stop it, or systemd might start it again."""
-        self._record_intended_exit()
+        self.record_intended_exit()
         pid = self.signal(signal.SIGKILL)
         self._run_systemctl("stop")
         remaining_pid = super().kill(deadline_s)  # stopping a unit may kill only its main process
@@ -80,7 +83,7 @@ class SystemdService(NodeProcess):
 
     def stop(self, deadline_s: float) -> int | None:
         """Stop the unit, even if it is paused. Return the first pid, or None if no process was running."""
-        self._record_intended_exit()
+        self.record_intended_exit()
         pid = self.signal(signal.SIGCONT)
         self._run_systemctl("stop")
         return pid

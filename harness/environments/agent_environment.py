@@ -24,10 +24,10 @@ from msgspec.structs import asdict, replace
 from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
-from splitbrain.harness.agent.measurement_types import KINDS, Listener, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurement_types import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
 from splitbrain.harness.agent.node_supervisor import KEPT_PATTERNS_FILE
 from splitbrain.harness.agent.packet_scheduler import Traffic
-from splitbrain.harness.environments import clock_option
+from splitbrain.harness.environments import adapter_commands, clock_option
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
@@ -43,13 +43,16 @@ from splitbrain.harness.environments.base import (
     PacketFilter,
     Pair,
 )
+from splitbrain.harness.environments.command_errors import describe_failure, describe_status
 from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.timeouts import describe_setting
 
 CHAIN_PREFIX = "SB"
 """The prefix of all our iptables chains."""
@@ -67,6 +70,10 @@ _TRAFFIC_SAMPLE_S = 0.25
 
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
+
+_SHUTDOWN_TIMEOUT_S = 30.0
+"""How long the old version may take to exit before an upgrade kills it. Kubernetes allows the same."""
+_SHUTDOWN_POLL_S = 0.05
 
 _COMMAND_POLL_S = (0.005, 0.1)
 """The shortest and the longest time between two requests for the result of a command."""
@@ -123,6 +130,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._address_book = AddressBook({}, {})
         self._grudge: Grudge = {}
         self._followed_kinds: list[str] = []
+        self._roles: set[str] = set()
+        self._upgraded: set[Node] = set()
+        if self._find_upgrade_obstacle() is not None:
+            self.capabilities = self.capabilities - {Capability.UPGRADE}
         self._followed_patterns: list[str] = []
 
     @abstractmethod
@@ -164,7 +175,34 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._faketime_variables[node] = msgspec.convert(variables, dict[str, str])
 
     async def find_obstacles(self) -> Mapping[Capability, str]:
-        return {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
+        obstacles = {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
+        if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
+            obstacles[Capability.UPGRADE] = reason
+        return obstacles
+
+    def _find_upgrade_obstacle(self) -> str | None:
+        """Return why the system has no second version that can run here; None if it has one."""
+        if adapter_commands.defines_upgrade_command(self._system):
+            return None
+        hint = "define `upgrade_command`, or set `image` and `upgrade_image` and use --env docker"
+        return f"{self._system.name} has no second version: {hint}"
+
+    async def _check_upgraded_commands(self) -> str | None:
+        """Return what is wrong with the commands of the new version, so that no node is stopped in vain."""
+        for node in self.nodes:
+            try:
+                commands = adapter_commands.read_upgraded_commands(self._system, *self._adapter_arguments(node))
+            except UsageError as error:
+                return str(error)
+            for program, *_ in commands.values():
+                if await self._lacks_program(node, program):
+                    return f"`upgrade_command` needs {short(program)}, which is not installed on {node}"
+        return None
+
+    async def _lacks_program(self, node: Node, program: str) -> bool:
+        """Return whether the node is known to lack the program."""
+        result = await self._execute(node, ["sh", "-c", 'command -v "$0"', program], "", _FIRST_REPLY_TIMEOUT_S)
+        return bool(result.status)
 
     async def _find_partition_obstacle(self) -> Mapping[Capability, str]:
         """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
@@ -222,13 +260,32 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return await connect(node, self.address(node), timeout_s)
 
     async def _start_first_time(self, node: Node) -> None:
-        """Write the node's files, reset its clock and disk settings, and start it."""
+        """Write the node's files, reset its clock and disk settings, run its setup commands, and start it."""
         await self._write_files(node)
         if patterns := self._system.fatal_log_patterns:
             await self._write_node_file(node, KEPT_PATTERNS_FILE, json.dumps(list(patterns)))
         await self.set_clock(node, ClockSetting())
         await self.set_disk(node, DiskSetting())
+        await self._run_setup_commands(node)
         await self.start(node)
+
+    async def _run_setup_commands(self, node: Node) -> None:
+        """Run the adapter's setup commands in order. Raises `EnvironmentFailure` for the first one that fails."""
+        timeout_s = self._system.startup_timeout_s
+        for command in adapter_commands.read_setup_commands(self._system, *self._adapter_arguments(node)):
+            status, stdout, stderr = await self._run_setup_command(node, command, timeout_s)
+            if status != 0:
+                too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
+                outcome = too_slow if status is None else describe_status(status)
+                failure = describe_failure(command, outcome, stdout, stderr)
+                raise EnvironmentFailure(f"{node}: the setup command {failure}")
+
+    async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:
+        """Run one setup command, and append its output to the node's log."""
+        result = await self._execute(node, command, "", timeout_s)
+        outputs = [output.removesuffix("\n") + "\n" for output in (result.stdout, result.stderr) if output]
+        await self._call_agent(node, "append_log", text="".join(outputs))
+        return result
 
     async def _write_files(self, node: Node) -> None:
         """Write the files that the system's adapter defines for the node, through its agent."""
@@ -254,10 +311,39 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- processes
 
     async def start(self, node: Node) -> None:
-        await self._start_processes(node, self._system.checked_command(*self._adapter_arguments(node)))
+        await self._start_processes(node, self._read_commands(node))
 
-    async def _start_processes(self, node: Node, command: list[str]) -> None:
-        await self._call_agent(node, "start", command=command, variables=self._node_variables(node))
+    def _read_commands(self, node: Node) -> adapter_commands.Commands:
+        """Ask the adapter for the commands of the node's current version, and note their roles."""
+        is_upgraded = node in self._upgraded
+        read = adapter_commands.read_upgraded_commands if is_upgraded else adapter_commands.read_start_commands
+        commands = read(self._system, *self._adapter_arguments(node))
+        self._roles |= commands.keys() - {NO_ROLE}
+        return commands
+
+    async def _start_processes(self, node: Node, commands: adapter_commands.Commands) -> None:
+        for role, command in commands.items():
+            await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
+
+    def roles(self) -> Collection[str]:
+        return sorted(self._roles)
+
+    async def upgrade(self, node: Node) -> str | None:
+        """See `FaultActions.upgrade`. The shutdown is polled, because it may take longer than an agent may block."""
+        if node in self._upgraded:
+            return None
+        await self._call_agent(node, "terminate")
+        deadline_ns = self.now_ns() + int(_SHUTDOWN_TIMEOUT_S * 1e9)
+        while (await self.sample_process(node)).is_running:
+            if self.now_ns() >= deadline_ns:
+                self.say(f"{node} did not exit within {_SHUTDOWN_TIMEOUT_S:.0f} s of SIGTERM: killing it to upgrade it")
+                break
+            await self.sleep(_SHUTDOWN_POLL_S)
+        await self.kill(node)  # also whatever the main process has left
+        self._upgraded.add(node)
+        commands = self._read_commands(node)
+        await self._start_processes(node, commands)
+        return adapter_commands.format_commands(commands)
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
@@ -268,11 +354,17 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self._call_agent(node, "stop")
 
     async def kill(self, node: Node) -> bool:
+        return await self.kill_role(node, NO_ROLE)
+
+    async def kill_role(self, node: Node, role: str) -> bool:
         # The id lets the agent tell a retry after a lost reply from a second kill, which finds no process.
-        return await self._call_agent(node, "kill", request=secrets.token_hex(8)) is not None
+        return await self._call_agent(node, "kill", request=secrets.token_hex(8), role=role) is not None
 
     async def pause(self, node: Node) -> bool:
-        return await self._call_agent(node, "pause") is not None
+        return await self.pause_role(node, NO_ROLE)
+
+    async def pause_role(self, node: Node, role: str) -> bool:
+        return await self._call_agent(node, "pause", role=role) is not None
 
     async def resume(self, node: Node) -> None:
         await self._call_agent(node, "resume")
@@ -411,8 +503,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def observe(self, node: Node) -> NodeObservation:
         reply = msgspec.convert(await self._call_agent(node, "observe"), _ObserveReply)
-        measured = tuple(msgspec.convert(values, KINDS[name]) for name, values in reply.measured.items())
-        return NodeObservation(reply.pid, reply.paused, reply.caught, reply.probes, measured, self.member(node)[0])
+        return replace(reply.to_observation(), member=self.member(node)[0], is_upgraded=node in self._upgraded)
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
         """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
@@ -523,9 +614,15 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 class _ObserveReply(msgspec.Struct):
     pid: int | None
     paused: bool
-    caught: dict[PacketFilter, int]
-    probes: int
     measured: dict[str, list[object]]
+    caught: dict[PacketFilter, int] = {}
+    probes: int = 0
+    roles: dict[str, _ObserveReply] = {}
+
+    def to_observation(self) -> NodeObservation:
+        measured = tuple(msgspec.convert(values, KINDS[name]) for name, values in self.measured.items())
+        roles = {role: reply.to_observation() for role, reply in self.roles.items()}
+        return NodeObservation(self.pid, self.paused, self.caught, self.probes, measured, roles=roles)
 
 
 class _FileChunk(msgspec.Struct):

@@ -63,6 +63,9 @@ class NodeObservation(msgspec.Struct, frozen=True):
     """Evidence that is specific to one kind of fault."""
     member: str = ""
     """The name of the cluster member whose data the node holds."""
+    roles: Mapping[str, NodeObservation] = {}
+    """The processes of each role, if the node has roles. The node's own `pid` is then that of any running role."""
+    is_upgraded: bool = False
 
     def get(self, kind: type[M]) -> M:
         """Return the measurement of that kind; its default value if none was taken."""
@@ -253,7 +256,7 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def start(self, node: Node) -> None:
-        """Start the node on its existing data, unless it is running."""
+        """Start the node on its existing data, unless it is running. Of a node with roles, start those that are not."""
 
     @abstractmethod
     async def stop(self, node: Node) -> None:
@@ -270,6 +273,25 @@ class FaultActions(Runtime):
     @abstractmethod
     async def resume(self, node: Node) -> None:
         """SIGCONT the node, if it is paused."""
+
+    def roles(self) -> Collection[str]:
+        """Return the roles that any node has. Final after `Machines.setup`."""
+        return ()
+
+    async def kill_role(self, node: Node, role: str) -> bool:
+        """SIGKILL only the processes of this role. Return whether the node was running it."""
+        return False
+
+    async def pause_role(self, node: Node, role: str) -> bool:
+        """SIGSTOP only the processes of this role. Return whether the node was running it."""
+        return False
+
+    async def upgrade(self, node: Node) -> str | None:
+        """Stop the node gracefully, and start the new version on the same data. Later starts keep that version.
+
+        Returns the new command or image, or None if the node had been upgraded before and was left alone.
+        """
+        raise EnvironmentFailure(f"{node}: cannot be upgraded here")
 
     @abstractmethod
     async def slow(self, node: Node, share: float) -> None:
@@ -390,8 +412,9 @@ class Machines(Runtime):
         """Return the current externally visible state of the node."""
 
     async def is_running(self, node: Node) -> bool:
-        """Return whether the node's process exists; a paused one does."""
-        return (await self.observe(node)).pid is not None
+        """Return whether the node's process exists, or that of each of its roles; a paused one does."""
+        observation = await self.observe(node)
+        return all(process.pid is not None for process in (observation, *observation.roles.values()))
 
     async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
         """Return the processes that still listen on the node's port after the node's main process has exited."""

@@ -35,3 +35,5 @@ class Capability(StrEnum):
     """Nodes can leave the cluster, and new ones can join it."""
     TRANSFER = "transfer"
     """Leadership can be handed over on request."""
+    UPGRADE = "upgrade"
+    """Nodes can be restarted with a second version of the system."""

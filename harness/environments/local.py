@@ -19,6 +19,7 @@ import msgspec
 
 from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
+from splitbrain.harness.environments.adapter_commands import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
@@ -79,7 +80,7 @@ class LocalEnvironment(AgentEnvironment):
         root = await asyncio.to_thread(self._prepare_directories)
         for node, address in zip(self.nodes, self._networks.addresses, strict=True):
             self._locations[node] = NodeLocation(node, address, self._system.port, str(root / node), sys.executable)
-        self._require_program()
+        self._require_programs()
         if self._disk_megabytes is not None:
             await gather_all(
                 self._mount_disk(location.data, self._disk_megabytes) for location in self._locations.values()
@@ -90,14 +91,18 @@ class LocalEnvironment(AgentEnvironment):
         await self._connect_agents()
         await gather_all(self._start_first_time(node) for node in self.nodes)
 
-    def _require_program(self) -> None:
-        """Raise `UsageError` if the nodes' program is not installed. Unlike containers, this machine may lack it."""
+    def _require_programs(self) -> None:
+        """Raise `UsageError` if a node's program is not installed. Unlike containers, this machine may lack it.
+
+        Setup commands may create any program, so with them only the first of these is checked.
+        """
         location, locations = self._adapter_arguments(self.nodes[0])
-        program = self._system.checked_command(location, locations)[0]
-        if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
-            packages = " ".join(self._system.packages)
-            hint = f": install the Debian package {packages}" if packages else ""
-            raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
+        setup = read_setup_commands(self._system, location, locations)
+        for program, *_ in setup[:1] or read_start_commands(self._system, location, locations).values():
+            if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
+                packages = " ".join(self._system.packages)
+                hint = f": install the Debian package {packages}" if packages else ""
+                raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
 
     async def _create_networks(self) -> NodeNetworks:
         """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
@@ -139,9 +144,9 @@ class LocalEnvironment(AgentEnvironment):
         if (private_tmp := self._private_tmps.get(node)) is not None:
             await _change_mounts(node, private_tmp.show_machine_entries)
 
-    async def _start_processes(self, node: Node, command: list[str]) -> None:
+    async def _start_processes(self, node: Node, commands: Commands) -> None:
         await self._show_machine_tmp(node)
-        await super()._start_processes(node, command)
+        await super()._start_processes(node, commands)
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         await self._show_machine_tmp(node)

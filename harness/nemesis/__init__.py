@@ -19,6 +19,7 @@ from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.faults.pause import PauseFault
 from splitbrain.harness.nemesis.faults.slow_node import SlowFault
 from splitbrain.harness.nemesis.faults.trace_triggered import EventFault
+from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 
 _FAULT_CLASSES = (
     PartitionFault,
@@ -34,6 +35,7 @@ _FAULT_CLASSES = (
     TransferFault,
     EventFault,
     MembershipFault,
+    UpgradeFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}
 

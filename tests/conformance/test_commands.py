@@ -74,6 +74,43 @@ def test_a_command_runs_once_through_faults_and_the_loss_of_the_agent(ground: Re
     run_on_cluster(ground, Gossip(), scenario)
 
 
+class Prepared(Gossip):
+    last_step = "cp server.txt server && chmod +x server"
+
+    def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        return {"server.txt": '#!/bin/sh\nexec "$@"'}
+
+    def setup_commands(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Sequence[Sequence[str]]:
+        return [["printf", f"preparing {node.name}"], ["sh", "-c", self.last_step]]
+
+    def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
+        return ["./server", *super().command(node, nodes)]
+
+
+def test_setup_commands_run_once_between_the_files_and_the_first_start(ground: RealGround) -> None:
+    async def scenario(environment: Environment) -> None:
+        assert await environment.kill("n3")
+        await environment.start("n3")
+        assert await environment.last_log_lines("n3", 9) == ["preparing n3"]
+
+    run_on_cluster(ground, Prepared(), scenario)
+
+
+@pytest.mark.parametrize(
+    ("step", "timeout_s", "message"),
+    [
+        ("echo no space >&2; exit 4", 60, "`echo no space >&2; exit 4` exited with status 4: no space$"),
+        ("sleep 600", 3, r"`sleep 600` did not finish within 3 s \(`startup_timeout_s`"),
+    ],
+)
+def test_a_failed_setup_command_aborts_the_run(ground: RealGround, step: str, timeout_s: int, message: str) -> None:
+    system = Prepared()
+    system.last_step, system.startup_timeout_s = step, timeout_s
+    with pytest.raises(EnvironmentFailure, match=f"^n1: the setup command {message}"):
+        run_on_cluster(ground, system, lambda environment: environment.sleep(0))
+    assert ground.left() == []
+
+
 def test_the_teardown_ends_a_running_command(ground: RealGround) -> None:
     environment = ground.make(Gossip())
 

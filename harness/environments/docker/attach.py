@@ -13,10 +13,11 @@ import os
 import socket
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
-from typing import Annotated, ClassVar
+from typing import TYPE_CHECKING, Annotated, ClassVar, TypeVar
 
 import msgspec
 
+from splitbrain.harness.agent.measurement_types import NO_ROLE
 from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Node
@@ -29,6 +30,11 @@ from splitbrain.harness.environments.docker.unmodified_image import UnmodifiedIm
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+T = TypeVar("T")
 
 LABEL = "splitbrain.attached"
 """Differs from the label of `docker` runs, whose containers any harness may remove: here the packet filters in the
@@ -50,8 +56,15 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self._hosts = hosts
         self._has_agents = False
 
-    def _node_container(self, node: Node) -> str:
-        return self._hosts[node]
+    def _role_containers(self, node: Node) -> Mapping[str, str]:
+        return {NO_ROLE: self._hosts[node]}
+
+    async def _call_engine(self, action: str, node: Node, work: Callable[[DockerClient, str], T]) -> T:
+        """Call `work(client, container)` for the node's container. `action` describes the call in errors."""
+        return await self._call_container(f"{action} {node}", self._hosts[node], work)
+
+    def _find_upgrade_obstacle(self) -> str | None:
+        return "--env attach does not create containers: upgrade them with a custom fault, or use --env docker"
 
     # -- setup and teardown
 

@@ -6,12 +6,15 @@ would ignore some signals from inside the container.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import heapq
+import time
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.agent.command_runner import NOT_STARTED, CommandResult
 from splitbrain.harness.agent.measurement_types import MAX_LAST_LINES, CpuQuota
 from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, shorten_log
 
@@ -19,6 +22,7 @@ if TYPE_CHECKING:
     from docker import DockerClient
 
 _STOP_TIMEOUT_S = 10
+_POLL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,13 +36,16 @@ class NodeContainerSpec:
     variables: Mapping[str, str]
     directory: str
     labels: Mapping[str, str]
+    replaces_entry_point: bool = False
+    """Whether `command` begins with a program, instead of holding the arguments of the image's entry point."""
 
 
 def create_node_container(client: DockerClient, spec: NodeContainerSpec) -> None:
     """Create the container, with the image's own entry point, command and user where the spec has none."""
     client.containers.create(
         spec.image,
-        list(spec.command) or None,
+        None if spec.replaces_entry_point else list(spec.command) or None,
+        entrypoint=list(spec.command) if spec.replaces_entry_point else None,
         name=spec.name,
         labels=dict(spec.labels),
         environment=dict(spec.variables),
@@ -68,6 +75,24 @@ def inspect_state(client: DockerClient, name: str) -> ContainerState:
 def start(client: DockerClient, name: str) -> None:
     """Start the container, unless it is running."""
     client.api.start(name)
+
+
+def run_to_completion(client: DockerClient, name: str, timeout_s: float) -> CommandResult:
+    """Start the container and wait for it, or kill it at the timeout. The result has the end of its output."""
+    from docker.errors import APIError
+
+    try:
+        start(client, name)
+    except APIError as error:
+        if not error.is_client_error():
+            raise
+        return CommandResult(NOT_STARTED, stderr=str(error.explanation))
+    deadline_s = time.monotonic() + timeout_s
+    while (status := inspect_state(client, name).exit_code) is None and time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)
+    if status is None:
+        kill(client, name)
+    return CommandResult(status, "\n".join(last_log_lines(client, [name], MAX_LAST_LINES)))
 
 
 def kill(client: DockerClient, name: str) -> bool:
@@ -117,17 +142,28 @@ def read_engine_time(client: DockerClient) -> float:
     return datetime.fromisoformat(client.api.info()["SystemTime"]).timestamp()
 
 
-def save_log(client: DockerClient, name: str, target: Path, since: float, kept_patterns: Sequence[str]) -> None:
-    """Write what the container has printed since that Unix time to a file. A long log is shortened."""
+def _read_logs(client: DockerClient, names: Sequence[str], **options: Any) -> Iterable[bytes]:  # noqa: ANN401
+    """Return what the containers have printed, in order of time. `options` are those of the SDK's `logs`."""
+    if len(names) == 1:
+        chunks: Iterable[bytes] = client.api.logs(names[0], stream=True, follow=False, **options)
+        return chunks
+    logs = [client.api.logs(name, stream=True, follow=False, timestamps=True, **options) for name in names]
+    return (message.partition(b" ")[2] for message in heapq.merge(*logs))  # each begins with its timestamp
+
+
+def save_log(
+    client: DockerClient, names: Sequence[str], target: Path, since: float, kept_patterns: Sequence[str]
+) -> None:
+    """Write what the containers have printed since that Unix time to a file. A long log is shortened."""
     target.write_bytes(b"")
     with target.open("ab", buffering=0) as file:
-        for chunk in client.api.logs(name, stream=True, follow=False, since=since):
+        for chunk in _read_logs(client, names, since=since):
             file.write(chunk)
             if file.tell() > MAX_LOG_BYTES:
                 shorten_log(target, kept_patterns)
 
 
-def last_log_lines(client: DockerClient, name: str, count: int) -> list[str]:
-    """Return up to `count` of the last non-empty lines that the container printed."""
-    lines = client.api.logs(name, tail=max(count, MAX_LAST_LINES)).decode(errors="replace").split("\n")
+def last_log_lines(client: DockerClient, names: Sequence[str], count: int) -> list[str]:
+    """Return up to `count` of the last non-empty lines that the containers printed."""
+    lines = b"".join(_read_logs(client, names, tail=max(count, MAX_LAST_LINES))).decode(errors="replace").split("\n")
     return [line.strip() for line in lines if line.strip()][-count:]

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -23,6 +23,7 @@ from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.log_reader import find_matches
 from splitbrain.harness.agent.measurement_types import (
     MAX_LAST_LINES,
+    NO_ROLE,
     CpuQuota,
     Listener,
     PortUse,
@@ -30,7 +31,7 @@ from splitbrain.harness.agent.measurement_types import (
     ProcessSample,
 )
 from splitbrain.harness.agent.node_process import decode_exit_status
-from splitbrain.harness.environments.asyncio_helpers import run_in_thread
+from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _LOG_FILE = "node.log"
-_DEADLINE_S = 30.0
+ENGINE_DEADLINE_S = 30.0
 
 
 class UnmodifiedImageEnvironment(EngineEnvironment):
@@ -61,24 +62,39 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
         super().__init__(*arguments, **options)
-        self._known_stopped: set[Node] = set()
-        """The nodes whose containers the harness has stopped or killed, or whose exit has already been recorded."""
+        self._known_stopped: set[str] = set()
+        """The containers that the harness has stopped or killed, or whose exit has already been recorded."""
         self._exits: dict[Node, list[ProcessExit]] = {}
-        self._log_streams: dict[Node, LogStream] = {}
+        self._log_streams: dict[str, LogStream] = {}
+        self._line_handlers: dict[Node, Callable[[list[bytes]], None]] = {}
         self._logs_since = 1.0
         """The engine's Unix time when the run began. A container that was already running has older lines."""
         self._nodes_with_commands: set[Node] = set()
         """The nodes in whose containers `node.run` may have left processes."""
 
     @abstractmethod
-    def _node_container(self, node: Node) -> str:
-        """Return the name of the node's container."""
+    def _role_containers(self, node: Node) -> Mapping[str, str]:
+        """Return the name of the node's container for each role, or of its only one under `NO_ROLE`."""
 
-    async def _call_engine(self, action: str, node: Node, work: Callable[[DockerClient, str], T]) -> T:
-        """Call `work(client, container)` for the node's container. `action` describes the call in errors."""
-        return await self._engine.call(
-            f"{action} {node}", lambda client: work(client, self._node_container(node)), _DEADLINE_S
-        )
+    def _log_containers(self, node: Node) -> Sequence[str]:
+        """Return the containers whose output makes up the node's log."""
+        return list(self._role_containers(node).values())
+
+    async def _call_container(self, action: str, name: str, work: Callable[[DockerClient, str], T]) -> T:
+        """Call `work(client, name)`. `action` describes the call in errors."""
+        return await self._engine.call(action, lambda client: work(client, name), ENGINE_DEADLINE_S)
+
+    def _select_containers(self, node: Node, role: str = NO_ROLE) -> Mapping[str, str]:
+        """Return the node's container of that role, if it has one, or all its containers for `NO_ROLE`."""
+        return {own: name for own, name in self._role_containers(node).items() if role in (NO_ROLE, own)}
+
+    async def _call_roles(
+        self, action: str, node: Node, work: Callable[[DockerClient, str], T], role: str = NO_ROLE
+    ) -> dict[str, T]:
+        """Call `work(client, container)` for each of `_select_containers`, and return the results by role."""
+        containers = self._select_containers(node, role)
+        results = await gather_all(self._call_container(f"{action} {node}", name, work) for name in containers.values())
+        return dict(zip(containers, results, strict=True))
 
     async def _connect_agents(self) -> None:
         self._logs_since = await self._engine.call("ask for the time", container_control.read_engine_time)
@@ -89,52 +105,62 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         while self._log_streams:
             self._log_streams.popitem()[1].close()
 
-    async def _stream_log(self, node: Node) -> LogStream:
-        """Return the stream of the node's log, which is opened on first use."""
-        if node not in self._log_streams:
-            follow = partial(LogStream, container=self._node_container(node), since=self._logs_since)
-            stream = await self._engine.open(f"follow the log of {node}", follow)
-            if self._log_streams.setdefault(node, stream) is not stream:  # another task was faster
-                stream.close()
-        return self._log_streams[node]
+    async def _stream_logs(self, node: Node) -> list[LogStream]:
+        """Return a stream for each container of the node's log. Each is opened on first use."""
+        names = list(self._log_containers(node))
+        for name in names:
+            if name not in self._log_streams:
+                follow = partial(LogStream, container=name, since=self._logs_since)
+                stream = await self._engine.open(f"follow the log of {node}", follow)
+                if self._log_streams.setdefault(name, stream) is not stream:  # another task was faster
+                    stream.close()
+            if node in self._line_handlers:
+                self._log_streams[name].on_lines = self._line_handlers[node]
+        return [self._log_streams[name] for name in names]
 
     async def start(self, node: Node) -> None:
         await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
-        await self._call_engine("start", node, container_control.start)
-        self._known_stopped.discard(node)
+        for name in self._role_containers(node).values():
+            await self._call_container(f"start {node}", name, container_control.start)
+            self._known_stopped.discard(name)
 
     async def stop(self, node: Node) -> None:
-        self._known_stopped.add(node)
-        await self._call_engine("stop", node, container_control.stop)
+        self._known_stopped.update(self._role_containers(node).values())
+        await self._call_roles("stop", node, container_control.stop)
 
-    async def kill(self, node: Node) -> bool:
-        self._known_stopped.add(node)
-        return await self._call_engine("kill", node, container_control.kill)
+    async def kill_role(self, node: Node, role: str) -> bool:
+        self._known_stopped.update(self._select_containers(node, role).values())
+        return any((await self._call_roles("kill", node, container_control.kill, role)).values())
 
-    async def pause(self, node: Node) -> bool:
-        return await self._call_engine("pause", node, container_control.pause)
+    async def pause_role(self, node: Node, role: str) -> bool:
+        return any((await self._call_roles("pause", node, container_control.pause, role)).values())
 
     async def resume(self, node: Node) -> None:
-        await self._call_engine("resume", node, container_control.resume)
+        await self._call_roles("resume", node, container_control.resume)
+
+    async def _inspect_running(self, node: Node) -> dict[str, container_control.ContainerState]:
+        """Return the state of each of the node's containers that is running or paused, by its name."""
+        containers = self._role_containers(node)
+        states = await self._call_roles("look at", node, container_control.inspect_state)
+        return {containers[role]: state for role, state in states.items() if state.pid is not None}
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
-        """Run a command in the node's own container. Raises ProcessLookupError if that is stopped or paused."""
-        state = await self._call_engine("look at", node, container_control.inspect_state)
-        if state.pid is None or state.paused:
-            raise ProcessLookupError(f"{node}: its container is {'paused' if state.paused else 'not running'}")
+        """Run a command in the first of the node's own containers that is running. Else raises ProcessLookupError."""
+        states = await self._inspect_running(node)
+        container = next((name for name, state in states.items() if not state.paused), None)
+        if container is None:
+            raise ProcessLookupError(f"{node}: its container is {'paused' if states else 'not running'}")
         self._nodes_with_commands.add(node)
         mark = f"{self._token}-{secrets.token_hex(8)}"
         variables = {**self._system.described("variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
-        start = partial(
-            ContainerCommand, container=self._node_container(node), command=command, variables=variables, stdin=stdin
-        )
+        start = partial(ContainerCommand, container=container, command=command, variables=variables, stdin=stdin)
         with closing(await self._engine.open(f"run a command on {node}", start)) as running:
             try:
                 # Shielded, or a cancellation would wait for the thread, which ends only when the command is closed.
                 await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
             except TimeoutError:
                 result, kill = running.result(), partial(kill_commands, agent=self._agent_container(node), mark=mark)
-                await self._call_engine("kill a command on", node, kill)
+                await self._call_container(f"kill a command on {node}", container, kill)
                 return result._replace(status=None)
             except OSError as error:
                 raise EnvironmentFailure(f"docker: run a command on {node}: {error}") from error
@@ -145,42 +171,54 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
         The container itself stands for whatever listens on the node's port.
         """
-        observation, state = (
-            await super().observe(node),
-            await self._call_engine("look at", node, container_control.inspect_state),
-        )
+        observation, containers = await super().observe(node), self._role_containers(node)
+        running = await self._inspect_running(node)
+        pid = next((state.pid for state in running.values()), None)
+        paused = pid is not None and all(state.paused for state in running.values())
         # The quota is that of the agent's own container.
         measured = tuple(
             measurement for measurement in observation.measured if not isinstance(measurement, CpuQuota | PortUse)
         )
         # The agent shares only the network, so it sees the listening socket but not the process that owns it.
         listeners = observation.get(PortUse).listeners
-        if listeners and state.pid:
-            listeners = (Listener(state.pid, self._node_container(node), is_stopped=state.paused),)
-        return replace(observation, pid=state.pid, paused=state.paused, measured=(PortUse(listeners), *measured))
+        if listeners and pid:
+            listeners = (Listener(pid, next(iter(running)), is_stopped=paused),)
+        roles = {
+            role: NodeObservation(running[name].pid, running[name].paused) if name in running else NodeObservation()
+            for role, name in containers.items()
+            if role != NO_ROLE
+        }
+        return replace(observation, pid=pid, paused=paused, measured=(PortUse(listeners), *measured), roles=roles)
 
     async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
         return ()  # all processes of a container exit with its main process
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
-        """Record the container's exit if it is new and the harness did not cause it. Return all such exits so far."""
-        state = await self._call_engine("look at", node, container_control.inspect_state)
-        if state.exit_code is not None and node not in self._known_stopped:
-            self._known_stopped.add(node)
-            lines = tuple(await self.last_log_lines(node, MAX_LAST_LINES))
-            self._exits.setdefault(node, []).append(decode_exit_status(0, state.exit_code)._replace(last_lines=lines))
+        """Record each container's exit if it is new and the harness did not cause it. Return all such exits so far."""
+        for role, name in self._role_containers(node).items():
+            was_stopped = name in self._known_stopped  # it may be started again while the engine answers
+            state = await self._call_container(f"look at {node}", name, container_control.inspect_state)
+            if state.exit_code is not None and not was_stopped and name not in self._known_stopped:
+                self._known_stopped.add(name)
+                lines = tuple(await self._read_last_lines(node, [name], MAX_LAST_LINES))
+                ending = decode_exit_status(0, state.exit_code)._replace(last_lines=lines, role=role or None)
+                self._exits.setdefault(node, []).append(ending)
         return self._exits.get(node, ())
 
     async def last_log_line(self, node: Node) -> str | None:
         return next(iter(await self.last_log_lines(node, 1)), None)
 
     async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
-        return await self._call_engine("read the log of", node, partial(container_control.last_log_lines, count=count))
+        return await self._read_last_lines(node, self._log_containers(node), count)
+
+    async def _read_last_lines(self, node: Node, containers: Sequence[str], count: int) -> Sequence[str]:
+        read = partial(container_control.last_log_lines, names=containers, count=count)
+        return await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
 
     async def sample_process(self, node: Node) -> ProcessSample:
-        stream = await self._stream_log(node)
-        state = await self._call_engine("look at", node, container_control.inspect_state)
-        return ProcessSample(state.pid is not None, state.paused, stream.printed_bytes)
+        streams, running = await self._stream_logs(node), await self._inspect_running(node)
+        is_paused = bool(running) and all(state.paused for state in running.values())
+        return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -191,16 +229,19 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
                     with suppress(RuntimeError):  # the loop is closed
                         loop.call_soon_threadsafe(notify, node, pattern, line)
 
-            (await self._stream_log(node)).on_lines = match
+            self._line_handlers[node] = match
+            await self._stream_logs(node)
 
         for node in self.nodes:
             self.spawn(subscribe(node))
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
-        """Copy the file through the agent, except for `node.log`, which is the engine's log of the container."""
+        """Copy the file through the agent, except for `node.log`, which is the engine's log of the containers."""
         if name == _LOG_FILE:
-            patterns = self._system.fatal_log_patterns
-            save = partial(container_control.save_log, target=target, since=self._logs_since, kept_patterns=patterns)
-            await self._call_engine("read the log of", node, save)
+            names, patterns = self._log_containers(node), self._system.fatal_log_patterns
+            save = partial(
+                container_control.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
+            )
+            await self._engine.call(f"read the log of {node}", save, ENGINE_DEADLINE_S)
         else:
             await super()._fetch_file(node, name, target)

@@ -50,7 +50,13 @@ class SimEnvironment(SimRuntime, Environment):
     """
 
     name: ClassVar[str] = "sim"
-    capabilities = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.CUSTOM, Capability.LOGS}
+    capabilities = frozenset(Capability) - {
+        Capability.MEMORY,
+        Capability.CPU_QUOTA,
+        Capability.CUSTOM,
+        Capability.LOGS,
+        Capability.UPGRADE,
+    }
 
     def __init__(
         self,

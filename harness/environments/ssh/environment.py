@@ -180,6 +180,15 @@ class SshEnvironment(AgentEnvironment):
         unit = self._system.service
         return [*super()._agent_command(node), *(["--service", unit] if unit else [])]
 
+    def _find_upgrade_obstacle(self) -> str | None:
+        if self._system.service is not None:
+            return f"systemd decides how {self._system.service} is started: upgrade it with a custom fault"
+        return super()._find_upgrade_obstacle()
+
+    async def _run_setup_commands(self, node: Node) -> None:
+        if self._system.service is None:  # a service has been set up already
+            await super()._run_setup_commands(node)
+
     async def start(self, node: Node) -> None:
         """See `FaultActions.start`. A systemd unit has a command of its own."""
         if self._system.service is None:

@@ -8,18 +8,16 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.faults.roles import ROLE_PARAMETER, ProcessInjection, choose_role_nodes
+from splitbrain.harness.nemesis.injection_interface import Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView
 
 
-class Restarted(Injection, frozen=True):
-    def describe(self) -> str:
-        return ", ".join(self.nodes)
-
+class Restarted(ProcessInjection, frozen=True):
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
         async def restart(node: Node) -> bool:
-            was_running = await environment.kill(node)
+            was_running = await self.kill(environment, node)
             await environment.start(node)
             return was_running
 
@@ -29,6 +27,7 @@ class Restarted(Injection, frozen=True):
         """Do nothing: the nodes have been started, and another fault may have killed them since."""
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        observed = self.narrow(observed)
         pids = {node: (observed.before.nodes[node].pid, observed.now.nodes[node].pid) for node in self.nodes}
         new = {node: pid for node, (old, pid) in pids.items() if (observed.hit or {}).get(node) and old != pid}
         return build_process_evidence(new, "started", self.nodes, observed.older_listeners(self.nodes))
@@ -43,10 +42,13 @@ class RestartFault(NodeFault, frozen=True, kw_only=True):
     proof = "there is a new process, and no older process listens on the node's port"
     capability = Capability.KILL
     choices = {"target": {**TARGET_WEIGHTS, "all": 3}}
+    text_parameters = ROLE_PARAMETER
     injection = Restarted
     holds_nodes = is_momentary = True
     pace = (0.1, 1.4)
     closing = {"target": "all"}
 
+    role: str | None = None
+
     def resolve(self, view: ClusterView, random: Random) -> Restarted:
-        return Restarted(choose_nodes(self.target, view, random))
+        return Restarted(choose_role_nodes(self.target, self.role, view, random), self.role)

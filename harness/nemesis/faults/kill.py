@@ -3,38 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import OutageFault
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.faults.roles import ROLE_PARAMETER, ProcessInjection, choose_role_nodes
+from splitbrain.harness.nemesis.injection_interface import Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView
 
 
-class Killed(Injection, frozen=True):
-    def describe(self) -> str:
-        return ", ".join(self.nodes)
-
+class Killed(ProcessInjection, frozen=True):
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
-        return await environment.on_all(self.nodes, environment.kill)
+        return await environment.on_all(self.nodes, partial(self.kill, environment))
 
     async def undo(self, environment: FaultActions) -> None:
         await environment.on_all(self.nodes, environment.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
+        observed = self.narrow(observed)
         hit = observed.hit or {}  # a process that had died just before was not killed by us
         pids = {node: observed.before.nodes[node].pid for node in self.nodes if hit.get(node)}
         gone = {node: pid for node, pid in pids.items() if pid and observed.now.nodes[node].pid is None}
         return build_process_evidence(gone, "killed", self.nodes, observed.older_listeners(self.nodes))
 
     def lost(self, observed: Observations) -> str | None:
-        alive = [node for node in self.nodes if observed.now.nodes[node].pid is not None]
+        alive = [node for node in self.nodes if self.narrow(observed).now.nodes[node].pid is not None]
         return f"started again by somebody else: {', '.join(alive)}" if alive else None
 
     def undo_evidence(self, observed: Observations) -> Evidence:
-        return {"started": {node: observed.now.nodes[node].pid for node in self.nodes}}
+        return {"started": {node: self.narrow(observed).now.nodes[node].pid for node in self.nodes}}
 
     def remains(self, observed: Observations) -> str | None:
         return None  # if a node exits after its restart, the system is at fault, and the recovery check reports it
@@ -47,9 +47,16 @@ class KillFault(OutageFault, frozen=True, kw_only=True):
     capability = Capability.KILL
     # Target the leader less often: a dead node reveals no bugs, and killing it cuts short other faults on it.
     choices = {"target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
+    text_parameters = ROLE_PARAMETER
     injection = Killed
     # Infrequent, since other faults reveal little while several nodes are dead.
     pace = (0.5, 1.5)
 
+    role: str | None = None
+
+    @classmethod
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
+
     def resolve(self, view: ClusterView, random: Random) -> Killed:
-        return Killed(choose_nodes(self.target, view, random))
+        return Killed(choose_role_nodes(self.target, self.role, view, random), self.role)

@@ -31,7 +31,7 @@ def test_a_command_is_killed_at_its_timeout_in_an_image_without_tools(scratch_im
         with pytest.raises(subprocess.TimeoutExpired) as timeout:
             node.run("/gossip", 7100, timeout_s=2)
         assert timeout.value.stdout == "listening\n"
-        assert list_commands(environment._node_container("n1")) == ["/gossip 7000"]
+        assert list_commands(environment._role_containers("n1")[""]) == ["/gossip 7000"]
         with pytest.raises(subprocess.CalledProcessError, match=r"status 127: .*\"sh\""):
             node.run("true")
 
