@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import inspect
 import traceback
@@ -19,7 +18,6 @@ from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.violation_records import DescribedViolation
 from splitbrain.harness.systems import custom_check
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client_threads_and_loops import in_client_thread
 
 _RULE = "the custom check failed"
 """Messages name keys, values and nodes, so the check's name is all that a stable signature can have."""
@@ -82,12 +80,15 @@ async def _run_with_timeout(
     declared: Declared, system: System, events: Sequence[Event], logs: _NodeLogs, nodes: Sequence[NodeLocation]
 ) -> Check:
     """Run one check in a thread, and return its row."""
+    import asyncio  # imported late, since simulated runs do not need it
+
+    from splitbrain.harness.systems.client_threads_and_loops import in_client_thread
 
     def call() -> Check:
         try:
             # An instance in `System.checks` belongs to the class, and so to every run in this process.
             check = declared() if isinstance(declared, type) else copy.copy(declared)
-            check.system = system
+            object.__setattr__(check, "system", system)  # it may be a frozen dataclass
             result = check.check(History.of_events(events), logs, nodes)
             return _convert_result(declared, asyncio.run(result) if inspect.iscoroutine(result) else result)
         except BaseException as error:  # noqa: BLE001 - whatever the user's code raises

@@ -27,7 +27,7 @@ class Check:
     """
 
     name: str
-    """The name of its row. Defaults to the class name in lower case."""
+    """The name of its row. Defaults to the class name: `replicas-agree` for `ReplicasAgree`."""
     timeout_s: float = 60.0
     """How long `check` may take before its verdict is unknown."""
     system: Any
@@ -35,7 +35,7 @@ class Check:
 
     def __init_subclass__(cls) -> None:
         if "name" not in vars(cls):
-            cls.name = cls.__name__.lower().lstrip("_")
+            cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
 
     def check(
         self, history: History, logs: Mapping[str, str], nodes: Sequence[NodeLocation]
@@ -46,7 +46,7 @@ class Check:
         nodes still run. `history` has the operations of the clients, and `logs` the text of each node's `node.log`, by
         the node's name. If the cluster has not recovered, using `nodes` ends the check with an unknown verdict.
         """
-        raise NotImplementedError
+        raise UsageError(f"{type(self).__name__} has no method `check`")
 
 
 def list_checks(system: object) -> list[Check | type[Check]]:

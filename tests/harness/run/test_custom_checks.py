@@ -145,9 +145,9 @@ def test_a_failed_check_fails_the_gate_until_a_baseline_accepts_it(tmp_path):
     adapter = write_adapter(tmp_path, "checks = [Replicas]", CHECKS)
     options = ["--env", "local", "--nodes", "1", "--nemesis", "none", "--time-limit", "1", "--operation-timeout", "3"]
     call_json(tmp_path, "campaign", "--system", adapter, "--seeds", "1", *options, "--drop-data")
-    gate, baseline, junit = ["gate", "--store", str(tmp_path / "store")], tmp_path / "known.json", tmp_path / "it.xml"
-    assert call([*gate, "--junit", str(junit)]) == 1
-    assert "replicas: the custom check failed" in junit.read_text()
+    gate, baseline = ["gate", "campaign", "--store", str(tmp_path / "store")], tmp_path / "known.json"
+    assert call([*gate, "--report", "junit", "--to", str(tmp_path)]) == 1
+    assert "replicas: the custom check failed" in (tmp_path / "junit.xml").read_text()
     call([*gate, "--write-baseline", str(baseline)])
     assert call([*gate, "--baseline", str(baseline)]) == 0
 

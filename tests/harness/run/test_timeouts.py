@@ -110,7 +110,7 @@ def test_data_is_removed_without_following_links(tmp_path):
 @pytest.mark.slow
 def test_slow_calls_name_the_timeout_and_pass_with_a_longer_one(tmp_path):
     adapter = write_adapter(tmp_path)
-    hasty = run_json(adapter, "--tuning", "call=1.1", "--recovery-timeout", "1")
+    hasty = run_json(adapter, "--tuning", "call=1.1", "--recovery-timeout", "1", "--rate", "10")
     assert hasty["verdict"] == "unknown"
     assert "`operation_timeout_s` or --operation-timeout" in hasty["reason"]
     assert (Path(hasty["run"]) / "n1" / "data").exists()

@@ -47,7 +47,7 @@ def test_etcd_returns_a_corrupt_value(raw, monkeypatch):
 
 @pytest.mark.parametrize("raw", [b"1x", b""])
 def test_postgresql_returns_a_corrupt_value(raw, monkeypatch):
-    monkeypatch.setattr(postgresql, "Session", lambda _: Mock(query=lambda _: [[raw, b"3"]]))
+    monkeypatch.setattr(postgresql, "Session", lambda *_: Mock(query=lambda _: [[raw, b"3"]]))
     client = postgresql.PostgresClient(NODE, NODE)
     assert client.read(1) == Versioned(raw.decode(), 3)
     assert client.transact([("r", 1, None)]) == [("r", 1, raw.decode())]
