@@ -112,8 +112,20 @@ class Violation:
         times = TimeFormatter(self.window, self.span)
         title = f"{heading}{where}: {len(self.window)} of {len(self.prefix)} operations{times.unit}"
         noun = "states" if len(self.states) > 1 else "state"
-        states = [f"    possible {noun} when the marked operation returned: {format_values(self.states)}"]
-        return "\n".join([title, *_format_rows(self, times), *(states if self.states else [])])
+        lines = [title, *_format_rows(self, times)]
+        if self.states:
+            caveat = " (counting updates that are not shown)" if self._omits_recent_updates() else ""
+            lines += [f"    possible {noun} when the marked operation returned: {format_values(self.states)}{caveat}"]
+        return "\n".join(lines)
+
+    def _omits_recent_updates(self) -> bool:
+        """Return whether an update that is not in the counterexample may have taken effect after it began."""
+        shown = {op.call_rank for op in self.window}
+        begin = min(shown)
+        return any(
+            op.return_rank > begin and op.call_rank not in shown and not self.judge.is_read_only(op)
+            for op in self.prefix
+        )
 
 
 class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -167,8 +179,9 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
     - `window` holds the operations of the counterexample. Of a very large one, only the first and last are kept, and
       `left_out` counts the others. `shortest` is true if no further deletion leaves a counterexample.
     - `blocked` is the operation that cannot be linearized, and `operations` the number called before it returned.
-    - `states` holds the first few of the `state_count` possible states.
-    - `order` is a longest partial linearization of `window`; empty if operations are left out or none was found.
+    - `states` holds the first few of the `state_count` states that all those operations allow, not only `window`.
+    - `order` is a longest partial linearization of `window` that `blocked` cannot follow; empty if operations are left
+      out or none was found.
     - `cycle` lists values each of which would have to precede the next.
     """
 
@@ -195,6 +208,12 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
     def size(self) -> int:
         """The number of operations in the counterexample, including omitted ones."""
         return len(self.window) + self.left_out
+
+    @property
+    def order_before_blocked(self) -> Sequence[Step]:
+        """`order`, or nothing if it includes `blocked`, as it may in the results of earlier releases."""
+        has_blocked = any(self.window[step.operation].call_rank == self.blocked.call_rank for step in self.order)
+        return () if has_blocked else self.order
 
 
 class Transaction(WindowOperation, frozen=True, kw_only=True):

@@ -119,16 +119,18 @@ def _find_linearization_points(bars: Sequence[_Bar], example: Counterexample) ->
     by_call = {bar.operation.call_rank: bar for bar in bars}
     points: list[tuple[float, float]] = []
     x = 0.0
-    for step in example.order:
+    for step in example.order_before_blocked:
         bar = by_call[example.window[step.operation].call_rank]
         x = max(x + 1, bar.left + 12)
         points.append((min(x, bar.right), ROW_HEIGHT * bar.line + 26 + BAR_HEIGHT / 2))
+    for number in reversed(range(len(points) - 1)):  # a narrow bar may have pulled its point before earlier ones
+        points[number] = min(points[number][0], points[number + 1][0]), points[number][1]
     return points
 
 
 def _draw_linearization_points(points: Sequence[tuple[float, float]], example: Counterexample) -> Iterator[str]:
     """Yield a numbered SVG circle for each point, with the state after that step as its tooltip."""
-    for number, ((x, y), step) in enumerate(zip(points, example.order, strict=True), 1):
+    for number, ((x, y), step) in enumerate(zip(points, example.order_before_blocked, strict=True), 1):
         yield f"<g><title>leaves {escape(step.leaves)}</title>"
         yield f'<circle class="point" cx="{x:.0f}" cy="{y:.0f}" r="9"/>'
         yield f'<text class="number" x="{x:.0f}" y="{y + 4:.0f}">{number}</text></g>'

@@ -26,26 +26,28 @@ class _Branch(NamedTuple):
 
 
 def find_longest_partial_linearization(
-    operations: Sequence[Operation], model: Model, max_steps: int = MAX_STEPS
+    operations: Sequence[Operation], blocked: Operation, model: Model, max_steps: int = MAX_STEPS
 ) -> tuple[LinearizedOperation, ...]:
-    """Return a longest legal order of some of the operations that respects real time, with the state after each.
+    """Return a longest legal order of other operations that `blocked` cannot follow, with the state after each.
 
+    The order respects real time. Completed operations count before indeterminate ones, which need not take effect.
     This is exact for counterexamples of the usual size. Otherwise it is the longest order found in `max_steps` steps.
     """
     relevant = [op for op in operations if model.is_relevant(op)]
     best: tuple[LinearizedOperation, ...] = ()
     stack, seen = [_Branch(frozenset(range(len(relevant))), model.initial, ())], set()
     steps = 0
-    while stack and len(best) < len(relevant) and steps < max_steps:
+    while stack and steps < max_steps:
         branch = stack.pop()
         if (branch.remaining, branch.state) in seen:
             continue
         seen.add((branch.remaining, branch.state))
-        best = max(best, branch.order, key=len)
+        if _measure_order(branch.order) > _measure_order(best) and model.step(branch.state, blocked) is ILLEGAL:
+            best = branch.order
         earliest_return = min((relevant[index].return_rank for index in branch.remaining), default=0)
         for index in sorted(branch.remaining, key=lambda index: -relevant[index].call_rank):
             op = relevant[index]
-            if op.call_rank > earliest_return:
+            if op.call_rank > earliest_return or op.call_rank == blocked.call_rank:
                 continue
             steps += 1
             state = model.step(branch.state, op)
@@ -54,3 +56,8 @@ def find_longest_partial_linearization(
                     _Branch(branch.remaining - {index}, state, (*branch.order, LinearizedOperation(op, state)))
                 )
     return best
+
+
+def _measure_order(order: Sequence[LinearizedOperation]) -> tuple[int, int]:
+    """Return the number of completed operations in the order, and the number of all."""
+    return sum(step.operation.returned for step in order), len(order)

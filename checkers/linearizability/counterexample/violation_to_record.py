@@ -79,7 +79,7 @@ def _serialize_partial_order(violation: Violation, rows: Sequence[Operation]) ->
     """Return a longest partial linearization; [] if the model fails in a state that the check never reached."""
     row_of = {op.call_rank: number for number, op in enumerate(rows)}
     try:
-        steps = find_longest_partial_linearization(violation.window, violation.judge)
+        steps = find_longest_partial_linearization(violation.window, violation.blocked, violation.judge)
     except ModelError:
         return []
     return [Step(row_of[step.operation.call_rank], format_value(step.state)) for step in steps]

@@ -35,6 +35,7 @@ def render_counterexample(example: Counterexample | IsolationAnomaly, context: S
         f'<style>{STYLE}</style><div class="wide" tabindex="0"><svg class="violation" {view}>{drawing.svg}</svg></div>',
         _render_omission_note(example),
         _render_linearization(example),
+        _render_possible_states(example),
         _render_cycle(example.cycle),
     )
 
@@ -103,17 +104,34 @@ def _render_omission_note(example: Counterexample) -> str:
 
 def _render_linearization(example: Counterexample) -> str:
     """Render the longest legal order of the operations, the state after each, and the operation that cannot follow."""
-    order, shown = example.order, example.states[:_MAX_STATES_SHOWN]
+    order = example.order_before_blocked
     steps = "".join(
         f"<li>{escape_html(example.window[step.operation].text)}, which leaves {escape_html(step.leaves)}</li>"
         for step in order[:_MAX_STEPS_SHOWN]
     )
     more = f"<p>... and {len(order) - _MAX_STEPS_SHOWN} more</p>" if len(order) > _MAX_STEPS_SHOWN else ""
-    others = f" and {example.state_count - len(shown)} more" if example.state_count > len(shown) else ""
-    states = f" The only possible states were {escape_html(', '.join(shown))}{others}." if shown else ""
-    prefix = f'<p>The longest legal order of these operations is:</p><ol class="order">{steps}</ol>{more}<p>Then '
+    prefix = f'<p>Taken alone, these operations have this legal order:</p><ol class="order">{steps}</ol>{more}<p>Then '
     blocked = escape_html(example.blocked.text)
-    return f"{prefix if order else '<p>'}<strong>{blocked}</strong> cannot be placed.{states}</p>"
+    return f"{prefix if order else '<p>'}<strong>{blocked}</strong> cannot be placed.</p>"
+
+
+def _render_possible_states(example: Counterexample) -> str:
+    """Render the states that the whole history allows. Operations that are not drawn may have led to them."""
+    shown = example.states[:_MAX_STATES_SHOWN]
+    if not shown:
+        return ""
+    more = f" and {example.state_count - len(shown)} more" if example.state_count > len(shown) else ""
+    states = f"{escape_html(', '.join(shown))}{more}"
+    undrawn = example.operations - len(example.window)
+    if undrawn > 0:
+        others = f"{undrawn:,} operations that are" if undrawn > 1 else "operation that is"
+        return (
+            f'<p class="note">The {others} not drawn cannot explain it either. With the whole history, the state '
+            f"when it returned could have been: {states}.</p>"
+        )
+    if any(step.leaves not in example.states for step in example.order_before_blocked[-1:]):
+        return ""  # the steps show only a part of the state, such as one key of a map
+    return f"<p>When it returned, the state could have been: {states}.</p>"
 
 
 def _render_cycle(cycle: Sequence[Precedence]) -> str:
