@@ -72,9 +72,15 @@ class CounterexamplePeriod(Period, frozen=True):
 
 
 class Leadership(Period, frozen=True):
-    """A period in which a node was the leader."""
+    """A period in which a node was the leader. `term` is 0 if the system reports none."""
 
     term: int
+
+
+class Outage(Period, frozen=True):
+    """A period in which a node was `down`, `paused`, or `silent`: running, but without a status."""
+
+    state: str
 
 
 class ClockErrorPeriod(Period, frozen=True):
@@ -87,7 +93,10 @@ Point = tuple[float, int]
 
 
 class NodeTimeline(msgspec.Struct, frozen=True):
-    """The timeline of a node, from its trace. `lives` are its periods of uptime, and `reigns` its terms as leader."""
+    """The timeline of a node. `lives` are its periods of uptime, and `reigns` its terms as leader.
+
+    Only a trace gives `commit` and `applied`, and only samples of the node's status give `outages`.
+    """
 
     name: str
     lives: Sequence[Period]
@@ -96,6 +105,7 @@ class NodeTimeline(msgspec.Struct, frozen=True):
     commit: Sequence[Point]
     applied: Sequence[Point]
     clocks: Sequence[ClockErrorPeriod]
+    outages: Sequence[Outage] = []
 
 
 class PageData(msgspec.Struct, frozen=True):

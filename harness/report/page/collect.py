@@ -28,6 +28,7 @@ from splitbrain.checkers.linearizability.counterexample import violation_to_reco
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
+from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
@@ -41,6 +42,7 @@ from splitbrain.harness.report.page.chart_data_types import (
     FaultPeriod,
     NodeTimeline,
     PageData,
+    Period,
 )
 from splitbrain.harness.report.page.document import PageText, render_run_page
 from splitbrain.harness.report.page.evidence import (
@@ -55,9 +57,11 @@ from splitbrain.harness.report.page.operation_columns import TimeScale, encode_c
 from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
 from splitbrain.harness.report.page.series import compute_series
+from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
 from splitbrain.harness.report.run_details_text import format_evidence
 from splitbrain.harness.report.run_text import meaning
-from splitbrain.harness.run.failure_timeline import timeline
+from splitbrain.harness.run.failure_timeline import timeline, violation_s
+from splitbrain.harness.run.status_log import StatusSample, read_samples
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
 from splitbrain.harness.stored_runs.job_and_row_files import load_row
@@ -78,6 +82,7 @@ _LIVE_CHECK_LIMIT_S = 2.0
 """The time limit for checking a run that is still in progress, whose page is rebuilt every few seconds."""
 
 _MAX_FAILED_OPERATIONS = 5
+_MAX_NODES = 200
 _PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
 
 
@@ -153,9 +158,10 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     isolation = read_isolation_level(directory)
     example = _find_counterexample(history, results, test, isolation)
     spans = Spans(history, scale)
-    data = _build_page_data(
-        history, spans, scale, faults, example, test, _read_node_timelines(directory, results, faults)
-    )
+    origin, samples = results.origin if results else None, _read_samples_by_node(directory)
+    nodes = _read_node_timelines(directory, origin, samples, faults)
+    data = _build_page_data(history, spans, scale, faults, example, test, nodes)
+    violation = data.window or _find_violation_time(results)
     content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
@@ -167,10 +173,10 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
             *_collect_notes(history, data),
         ],
         commands=_suggest_commands(directory, results, test),
-        evidence=_render_evidence(results, example, history, data) + _render_other_violations(results),
+        evidence=_render_evidence(results, example, history, data, violation) + _render_other_violations(results),
         timeline=render_timeline(timeline(directory)),
         tables=_build_tables(results, faults),
-        logs=read_log_excerpts(directory, results.origin if results else None, data.window),
+        logs=read_log_excerpts(directory, origin, samples, violation),
     )
     return Report(content, data)
 
@@ -331,18 +337,35 @@ def _build_counterexample_period(
 
 def _build_fault_period(row: FaultRow) -> FaultPeriod:
     end_ms = None if row.end is None else 1000 * row.end
-    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, format_evidence(row.evidence or "none"))
+    evidence = "; ".join(filter(None, [format_evidence(row.evidence or "none"), row.trouble, row.lost]))
+    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
+
+
+def _find_violation_time(results: SavedResults | None) -> Period | None:
+    """Return the moment of the first violation that has one, such as a crash."""
+    times_s = (violation_s(results, name) for name in _list_failed_checks(results)) if results else ()
+    return next((Period(1000 * time_s, 1000 * time_s) for time_s in times_s if time_s is not None), None)
+
+
+def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:
+    """Return the samples of each node's status; none for a simulated run, or for one of an earlier release."""
+    samples: dict[str, list[StatusSample]] = {}
+    for sample in read_samples(directory):
+        if sample.node in samples or len(samples) < _MAX_NODES:
+            samples.setdefault(sample.node, []).append(sample)
+    return samples
 
 
 def _read_node_timelines(
-    directory: Path, results: SavedResults | None, faults: Sequence[FaultPeriod]
+    directory: Path, origin: Origin | None, samples: Mapping[str, Sequence[StatusSample]], faults: Sequence[FaultPeriod]
 ) -> list[NodeTimeline]:
-    """Return the timelines of the nodes whose traces can be related to the run's clock, with their clock faults."""
-    origin = results.origin if results else None
-    traces = node_files(directory, "trace.jsonl")
-    clocks = {path.parent.name: _find_clock_errors(path.parent.name, faults) for path in traces}
-    timelines = (read_node_timeline(path.parent.name, path, origin, clocks[path.parent.name]) for path in traces)
-    return [node_timeline for node_timeline in timelines if node_timeline is not None]
+    """Return each node's timeline: from its trace if that can be related to the run's clock, or else from samples."""
+    timelines = {name: build_node_timeline(name, samples[name], _find_clock_errors(name, faults)) for name in samples}
+    for path in node_files(directory, "trace.jsonl"):
+        name = path.parent.name
+        if traced := read_node_timeline(name, path, origin, _find_clock_errors(name, faults)):
+            timelines[name] = traced
+    return [timelines[name] for name in sorted(timelines)]
 
 
 def _find_clock_errors(name: str, faults: Sequence[FaultPeriod]) -> list[ClockErrorPeriod]:
@@ -354,7 +377,7 @@ def _find_clock_errors(name: str, faults: Sequence[FaultPeriod]) -> list[ClockEr
     return [
         ClockErrorPeriod(fault.begin_ms, fault.end_ms, change)
         for fault, (target, _, change) in changes
-        if fault.request.startswith("clock") and target == name
+        if fault.request.partition(":")[0] == "clock" and target == name
     ]
 
 
@@ -365,7 +388,7 @@ def _collect_notes(history: History, data: PageData) -> list[str]:
         shown = f"{len(data.operations.call_us):,} of {len(history):,}"
         notes.append(f"The charts show {shown} operations; rates, quantiles and the verdict include all of them.")
     if data.workers and not data.nodes:
-        notes.append("There is no chart of the nodes, since they left no traces with times that match the history.")
+        notes.append("There is no chart of the nodes, since the run has no record of their status.")
     return notes
 
 
@@ -394,15 +417,15 @@ def _render_evidence(
     example: _Example | None,
     history: History,
     data: PageData,
+    violation: Period | None,
 ) -> str:
     """Render the section that explains the verdict: the counterexample, or else the first check with that verdict.
 
     Without a counterexample, it is empty for a valid run and for one without results.
     """
+    context = failure_context.describe_period(violation, data.faults, data.nodes) if violation else []
     if example is not None and data.window is not None:
-        return render_counterexample(
-            example, failure_context.describe_period(data.window, data.faults, data.nodes, results)
-        )
+        return render_counterexample(example, [*context, *failure_context.describe_other_checks(results)])
     deciding = (
         [(name, check) for name, check in results.checks.items() if check.verdict is results.verdict] if results else []
     )
@@ -417,7 +440,8 @@ def _render_evidence(
             ),
             failed,
         )
-    return render_failed_check(name, first_check.reason, first_check.detail)
+    has_time = violation_s(results, name) is not None
+    return render_failed_check(name, first_check.reason, first_check.detail, context if has_time else [])
 
 
 def _render_other_violations(results: SavedResults | None) -> str:

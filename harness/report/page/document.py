@@ -35,18 +35,25 @@ CHARTS = (
     Chart(
         "cluster",
         "Nodes",
-        "Leaders with terms, restarts, committed (line) and applied (dots) entries, clock faults",
+        "Leaders, outages and clock faults; for Raft traces, also committed (line) and applied (dots) entries",
         lambda data: bool(data.nodes),
     ),
 )
 _SCRIPTS = ("copy", "data", "axis", "pixels", "chart", "search", *(chart.name for chart in CHARTS), "main")
 
 
+class LogLine(NamedTuple):
+    """A line of an excerpt. It is marked if it belongs to the violation."""
+
+    text: str
+    is_marked: bool = False
+
+
 class LogExcerpt(NamedTuple):
     """An excerpt from a node's log."""
 
     title: str
-    lines: Sequence[str]
+    lines: Sequence[LogLine]
 
 
 class PageText(NamedTuple):
@@ -97,5 +104,7 @@ def _render_chart(chart: Chart) -> str:
 
 
 def _render_log(log: LogExcerpt) -> str:
-    lines = "\n".join(map(escape_html, log.lines))
+    lines = "\n".join(
+        f"<mark>{escape_html(line.text)}</mark>" if line.is_marked else escape_html(line.text) for line in log.lines
+    )
     return render_section(log.title, f'<pre tabindex="0">{lines}</pre>')

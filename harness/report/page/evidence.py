@@ -56,10 +56,11 @@ def render_liveness_failure(context: Sequence[ContextItem], failed: Sequence[Ope
     return _render_section("No progress after the last fault was healed", _render_context(context), operations)
 
 
-def render_failed_check(check: str, reason: str, detail: str) -> str:
+def render_failed_check(check: str, reason: str, detail: str, context: Sequence[ContextItem] = ()) -> str:
     """Return the section for any other check that failed."""
     lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
-    return _render_section(f"Check {escape_html(check)} failed", f"<p>{escape_html(reason)}</p>", lines)
+    title = f"Check {escape_html(check)} failed"
+    return _render_section(title, f"<p>{escape_html(reason)}</p>", _render_context(context) if context else "", lines)
 
 
 def render_additional_violation(reason: str, detail: str) -> str:

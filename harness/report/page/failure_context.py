@@ -22,16 +22,22 @@ class ContextItem(NamedTuple):
     html: str
 
 
-def describe_period(
-    period: Period, faults: Sequence[FaultPeriod], nodes: Sequence[NodeTimeline], results: SavedResults | None
-) -> list[ContextItem]:
-    """Describe the faults and leaders during a period, and the run's failed checks other than linearizability."""
+def describe_period(period: Period, faults: Sequence[FaultPeriod], nodes: Sequence[NodeTimeline]) -> list[ContextItem]:
+    """Describe the faults, leaders and outages during a period."""
     items = [ContextItem("Active faults", _render_active_faults(period, faults))]
     if leaders := _format_leaders(period, nodes):
         items.append(ContextItem("Leaders", escape_html(leaders)))
+    outages = [f"{node.name} {outage.state}" for node in nodes for outage in node.outages if outage.overlaps(period)]
+    if outages:
+        items.append(ContextItem("Outages", escape_html(", ".join(dict.fromkeys(outages)))))
+    return items
+
+
+def describe_other_checks(results: SavedResults | None) -> list[ContextItem]:
+    """Describe the run's failed checks other than linearizability."""
     checks = results.checks.items() if results else ()
     rules = [check.reason for name, check in checks if check.verdict is Verdict.INVALID and name != "linearizable"]
-    return items + [ContextItem("Failed check", escape_html(rule)) for rule in rules]
+    return [ContextItem("Failed check", escape_html(rule)) for rule in rules]
 
 
 def describe_liveness_failure(
@@ -69,10 +75,10 @@ def _render_active_faults(period: Period, faults: Sequence[FaultPeriod]) -> str:
 
 def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
     """Return the leaders during the period in order of terms, such as `n1 in term 2, n3 in term 4`."""
-    terms = [
-        (leadership.term, node.name) for node in nodes for leadership in node.reigns if leadership.overlaps(period)
-    ]
-    return ", ".join(f"{name} in term {term}" for term, name in sorted(terms))
+    leaders = sorted(
+        (reign.term, reign.begin_ms, node.name) for node in nodes for reign in node.reigns if reign.overlaps(period)
+    )
+    return ", ".join(dict.fromkeys(f"{name} in term {term}" if term else name for term, _, name in leaders))
 
 
 def _render_faults(faults: Sequence[FaultPeriod], with_times: bool = False) -> str:

@@ -1,69 +1,143 @@
-"""Excerpts from the logs of nodes: around the counterexample, or else the end of the run."""
+"""Excerpts from the logs of nodes: around the violation, and at the end of the run."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterable
-from itertools import islice
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from math import inf
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.report.page.chart_data_types import CounterexamplePeriod
-from splitbrain.harness.report.page.document import LogExcerpt
-from splitbrain.harness.untrusted_files import node_files
+from splitbrain.harness.report.page.chart_data_types import Period
+from splitbrain.harness.report.page.document import LogExcerpt, LogLine
+from splitbrain.harness.run.status_log import StatusSample, find_log_offset
+from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files
 
 _MAX_LINES = 40
+_CONTEXT_LINES = 20
 _MAX_LINE_BYTES = 1000
-_MARGIN_MS = 2000.0
+_SAMPLE_DELAY_MS = 1000.0
+"""How long after a line was printed a sample usually has counted it."""
 
 
-class _LogLine(msgspec.Struct):
+class _TimedLine(NamedTuple):
+    """A line that was printed between two times, which are equal if the line has its own timestamp."""
+
+    earliest_ms: float
+    latest_ms: float
+    text: str
+
+
+class _Timestamp(msgspec.Struct):
     """The timestamp of a structured log line."""
 
-    time_ns: int
+    time_ns: Integer
 
 
-_decode = msgspec.json.Decoder(_LogLine).decode
+_decode = msgspec.json.Decoder(_Timestamp).decode
 
 
-def read_log_excerpts(directory: Path, origin: Origin | None, period: CounterexamplePeriod | None) -> list[LogExcerpt]:
-    """Return an excerpt from each node's log. Nodes without one, such as simulated nodes, are left out.
+def read_log_excerpts(
+    directory: Path, origin: Origin | None, samples: Mapping[str, Sequence[StatusSample]], violation: Period | None
+) -> list[LogExcerpt]:
+    """Return excerpts from each node's log. Nodes without one, such as simulated nodes, are left out.
 
-    It covers `period` if the log has timed lines there, and is otherwise the end of the log.
+    The lines around the violation are found by the node's `samples`. A Raft node's lines have exact timestamps.
     """
     excerpts = []
     for path in node_files(directory, "node.log"):
-        lines = _read_lines_around(path, origin, period) if origin and period else []
-        position = "around the failure" if lines else "at the end"
-        lines = lines or _read_last_lines(path)
-        if lines:
-            excerpts.append(LogExcerpt(f"Log of {path.parent.name} {position}", lines))
+        node, around = path.parent.name, []
+        if violation and origin and (node not in samples or path.with_name("trace.jsonl").exists()):
+            around = _select_lines_around(_time_lines_by_timestamps(path, origin), violation)
+        if violation and node in samples and not around:
+            around = _select_lines_around(_time_lines_by_samples(path, samples[node]), violation)
+        last = [LogLine(text) for _, text in deque(_read_lines(path), maxlen=_MAX_LINES)]
+        titled = ((f"Log of {node} around the violation", around), (f"Log of {node} at the end", last))
+        excerpts += [LogExcerpt(title, lines) for title, lines in titled if lines]
     return excerpts
 
 
-def _read_lines_around(path: Path, origin: Origin, period: CounterexamplePeriod) -> list[str]:
-    """Return up to `_MAX_LINES` log lines within `_MARGIN_MS` of the period, prefixed with their run times."""
-    begin_ms, end_ms = period.begin_ms - _MARGIN_MS, (period.end_ms or period.begin_ms) + _MARGIN_MS
-    timed = ((_parse_time_ms(line, origin), line) for line in _read_lines(path))
-    selected = (f"{ms:10.1f} ms  {line}" for ms, line in timed if ms is not None and begin_ms <= ms <= end_ms)
-    return list(islice(selected, _MAX_LINES))
+def _select_lines_around(lines: Iterable[_TimedLine], period: Period) -> list[LogLine]:
+    """Return the lines that may have been printed in the period, marked and below a heading, between their context.
+
+    Of a long period, these are the first and the last lines. Returns [] if there are no lines at all.
+    """
+    end_ms = period.end_ms or period.begin_ms
+    before, last = deque[_TimedLine](maxlen=_CONTEXT_LINES), deque[_TimedLine](maxlen=_CONTEXT_LINES)
+    first, after, count = list[_TimedLine](), list[_TimedLine](), 0
+    for line in lines:
+        if after or line.earliest_ms > end_ms:
+            after.append(line)
+            if len(after) == _CONTEXT_LINES:
+                break
+        elif count or line.latest_ms >= period.begin_ms:
+            (first if count < _CONTEXT_LINES else last).append(line)
+            count += 1
+        else:
+            before.append(line)
+    if not (before or first or after):
+        return []
+    when = f"at {end_ms / 1000:.3f} s"
+    if period.begin_ms < end_ms:
+        when = f"from {period.begin_ms / 1000:.3f} s to {end_ms / 1000:.3f} s"
+    heading = f"--- the violation, {when}: {'' if count else 'no '}lines from about that time ---"
+    omitted = count - len(first) - len(last)
+    gap = [f"--- {omitted:,} lines are left out ---"] if omitted else []
+    marked = [heading, *map(_format_line, first), *gap, *map(_format_line, last)]
+    return [
+        *(LogLine(_format_line(line)) for line in before),
+        *(LogLine(text, is_marked=True) for text in marked),
+        *(LogLine(_format_line(line)) for line in after),
+    ]
 
 
-def _read_last_lines(path: Path) -> list[str]:
-    return list(deque(_read_lines(path), maxlen=_MAX_LINES))
+def _format_line(line: _TimedLine) -> str:
+    """Return the line after its time in the run: exact, the time by which it was printed, or none."""
+    if line.earliest_ms == line.latest_ms:
+        return f"{line.latest_ms / 1000:9.3f} s  {line.text}"
+    when = "later" if line.latest_ms == inf else f"by {line.latest_ms / 1000:.1f} s"
+    return f"{when:>11}  {line.text}"
 
 
-def _read_lines(path: Path) -> Iterable[str]:
-    with path.open("rb") as file:
-        while line := file.readline(_MAX_LINE_BYTES):
-            yield line.decode(errors="replace").rstrip("\n")
-
-
-def _parse_time_ms(line: str, origin: Origin) -> float | None:
-    """Return the time of a JSON log line in milliseconds since the run began, or None if it cannot be parsed."""
+def _time_lines_by_samples(path: Path, samples: Sequence[StatusSample]) -> Iterator[_TimedLine]:
+    """Yield each line with the time of the first sample that counted it. One that none counted is later than all."""
     try:
-        return (_decode(line).time_ns - origin.wall_ns) / 1e6
-    except msgspec.DecodeError:
-        return None
+        log = untrusted_files.read(path)
+    except BadRecord:
+        return
+    placed = [(find_log_offset(log, sample.log_bytes), sample.time / 1e6) for sample in samples]
+    offsets = [offset for offset, _ in placed if offset is not None]
+    times_ms = [-inf, *(time_ms for offset, time_ms in placed if offset is not None), inf]
+    for offset, text in _read_lines(path):
+        index = bisect_right(offsets, offset)
+        previous_ms, counted_ms = times_ms[index], times_ms[index + 1]
+        # A check that finds no change leaves no sample, so the previous sample may be much older than the line.
+        yield _TimedLine(max(previous_ms, counted_ms - _SAMPLE_DELAY_MS), counted_ms, text)
+
+
+def _time_lines_by_timestamps(path: Path, origin: Origin) -> Iterator[_TimedLine]:
+    """Yield the JSON lines that have a `time_ns`. Other lines, such as a traceback, get the previous time."""
+    time_ms = None
+    for _, text in _read_lines(path):
+        with suppress(msgspec.DecodeError, RecursionError):
+            time_ms = (_decode(text).time_ns - origin.wall_ns) / 1e6
+        if time_ms is not None:
+            yield _TimedLine(time_ms, time_ms, text)
+
+
+def _read_lines(path: Path) -> Iterator[tuple[int, str]]:
+    """Yield the offset and the text of each line. Long lines are cut short."""
+    with path.open("rb") as file:
+        offset = 0
+        while line := file.readline(_MAX_LINE_BYTES):
+            rest, length = line, len(line)
+            while not rest.endswith(b"\n") and (rest := file.readline(_MAX_LINE_BYTES)):
+                length += len(rest)
+            yield offset, line.decode(errors="replace").rstrip("\r\n") + ("..." if length > len(line) + 1 else "")
+            offset += length

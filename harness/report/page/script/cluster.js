@@ -1,7 +1,8 @@
-// The chart of the nodes: downtime, leadership and terms, committed and applied log indexes,
+// The chart of the nodes: outages, leadership and terms, committed and applied log indexes,
 // and clock offsets.
 
-const NODE_HEIGHT = 54;
+const NODE_HEIGHT = page.nodes.some((node) => node.commit.length) ? 54 : 32;
+const OUTAGE_COLOURS = { down: "bad", paused: "info", silent: "fail" };
 
 const clusterHeight = () => page.nodes.length * NODE_HEIGHT + 4;
 
@@ -19,20 +20,30 @@ function paintCluster(context, width, height) {
   });
 }
 
-// A leader is a thick bar with its term, a follower a thin line, a node that is down a gap between two crosses.
+// A leader is a thick bar with its term, a follower a thin line, a node that is down a gap that ends with a cross.
+// An outage that the status shows is a hollow bar.
 function paintRoles(context, width, node, top) {
   for (const life of node.lives) {
     const from = axis.x(life.begin_ms, width), to = axis.x(life.end_ms ?? span.end, width);
     context.fillStyle = colours.faint;
     context.fillRect(from, top + 7, to - from, 2);
-    if (life.begin_ms > span.begin) paintCross(context, from, top + 8);
+    if (life.begin_ms > span.begin && node.commit.length) paintCross(context, from, top + 8);
+  }
+  for (const outage of node.outages) {
+    const from = axis.x(outage.begin_ms, width), to = axis.x(outage.end_ms ?? span.end, width);
+    context.fillStyle = colours.paper;
+    context.fillRect(from, top, to - from, 16);
+    context.fillStyle = context.strokeStyle = colours[OUTAGE_COLOURS[outage.state]];
+    context.strokeRect(from + 0.5, top + 0.5, Math.max(1, to - from - 1), 15);
+    drawTextIfFits(context, outage.state, Math.max(from, LEFT) + 4, top + 8, to - Math.max(from, LEFT) - 6);
   }
   for (const leadership of node.reigns) {
     const from = axis.x(leadership.begin_ms, width), to = axis.x(leadership.end_ms ?? span.end, width);
     context.fillStyle = colours.ok;
     context.fillRect(from, top, Math.max(2, to - from), 16);
     context.fillStyle = colours.paper;
-    drawTextIfFits(context, `leads, term ${leadership.term}`, Math.max(from, LEFT) + 4, top + 8, to - Math.max(from, LEFT) - 6);
+    const text = leadership.term ? `leads, term ${leadership.term}` : "leads";
+    drawTextIfFits(context, text, Math.max(from, LEFT) + 4, top + 8, to - Math.max(from, LEFT) - 6);
   }
   for (const clock of node.clocks) {
     const from = axis.x(clock.begin_ms, width), to = axis.x(clock.end_ms ?? span.end, width);
@@ -74,13 +85,14 @@ function findNode(x, y, width) {
   const during = (periods) => periods.find((period) => isDuring(period, ms));
   const latest = (points) => points[lowerBound(points.map(([at]) => at), ms) - 1]?.[1];
   const leadership = during(node.reigns), clock = during(node.clocks);
-  const state = !during(node.lives) ? "down" : leadership ? "leader" : "not leading";
+  const outage = during(node.outages), isTraced = node.commit.length > 0;
+  if (!isTraced && !outage && !during(node.lives)) return null; // before the first sample
+  const state = outage?.state ?? (!during(node.lives) ? "down" : leadership ? "leader" : isTraced ? "not leading" : "up");
   return [
     ["node", node.name],
-    ["state", state],
-    ["term", String(latest(node.terms) ?? "unknown")],
-    ["committed", String(latest(node.commit) ?? 0)],
-    ["applied", String(latest(node.applied) ?? 0)],
+    ["state", state === "silent" ? "silent: running, but it gave no status" : state],
+    ...(node.terms.length ? [["term", String(latest(node.terms) ?? "unknown")]] : []),
+    ...(isTraced ? [["committed", String(latest(node.commit) ?? 0)], ["applied", String(latest(node.applied) ?? 0)]] : []),
     ...(clock ? [["clock", clock.offset]] : []),
   ];
 }

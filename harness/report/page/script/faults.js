@@ -1,6 +1,7 @@
 // Faults: a row for each kind, and bands across every other chart.
 
 const FAULT_ROW = 18;
+const MAX_FAULT_LABEL = 18; // characters; a custom fault may have a longer name
 const faultKinds = [...new Set(faults.map((fault) => fault.request.split(":")[0]))];
 const faultsHeight = () => faultKinds.length * FAULT_ROW + 4;
 
@@ -21,7 +22,7 @@ function shadeFaults(context, width, height) {
 
 function paintFaults(context, width) {
   faultKinds.forEach((kind, row) => {
-    drawLabel(context, kind, row * FAULT_ROW + 10);
+    drawLabel(context, kind.length > MAX_FAULT_LABEL ? `${kind.slice(0, MAX_FAULT_LABEL - 1)}…` : kind, row * FAULT_ROW + 10);
     clipToPlot(context, width, faultsHeight(), () => {
       for (const fault of faults) {
         if (fault.request.split(":")[0] !== kind) continue;

@@ -40,6 +40,11 @@ on("rows", "change", (event) => {
 });
 if (page.window) KEYS.c = zoomToFailure;
 
+// Each log opens a few lines above the violation.
+for (const mark of document.querySelectorAll("pre mark:first-of-type")) {
+  mark.parentElement.scrollTop = mark.offsetTop - mark.parentElement.offsetTop - 100;
+}
+
 function paintRuler(context, width, height) {
   context.fillStyle = colours.ink;
   for (const [ms, text] of computeTicks(width)) context.fillText(text, Math.min(axis.x(ms, width) + 3, width - 40), height / 2);

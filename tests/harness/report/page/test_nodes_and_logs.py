@@ -1,0 +1,86 @@
+"""The page of a system without Raft traces: leaders and outages from its status, and its logs around the violation."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.report.page.chart_data_types import Leadership, Outage, Period
+from splitbrain.harness.report.page.collect import build_report
+
+SECOND = 10**9
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+def write_lines(path: Path, records: list[dict[str, object]]) -> None:
+    path.write_text("".join(json.dumps(record) + "\n" for record in records))
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Path:
+    """A run with a stale read from 50 s to 52 s. n1 leads and logs a line every second; n2 is quiet and has outages."""
+    events = [(0, "invoke", "read", None), (1, "ok", "read", None)]
+    events += [(50, "invoke", "write", 1), (51, "ok", "write", 1), (51.5, "invoke", "read", None)]
+    events += [(52, "ok", "read", None), (99, "invoke", "read", None), (100, "ok", "read", 1)]
+    records = [{"time": int(s * SECOND), "process": 0, "type": kind, "f": f, "value": v} for s, kind, f, v in events]
+    write_lines(tmp_path / "history.jsonl", [record | {"index": index} for index, record in enumerate(records)])
+    for node, log in {"n1": "".join(f"line {second:03}\n" for second in range(100)), "n2": f"{MARKUP}\n"}.items():
+        (tmp_path / node).mkdir()
+        (tmp_path / node / "node.log").write_text(log)
+    samples = [
+        {"time": s * SECOND + 1, "node": "n1", "state": "up", "leads": s < 60, "term": 3, "log_bytes": 9 * (s + 1)}
+        for s in range(100)
+    ]
+    states = {0: "up", 10: "down", 20: "silent", 30: "up", 51: "paused"}
+    samples += [{"time": s * SECOND, "node": "n2", "state": state, "log_bytes": 29} for s, state in states.items()]
+    write_lines(tmp_path / "status.jsonl", samples)
+    return tmp_path
+
+
+def read_logs(run: Path) -> dict[str, list[tuple[str, bool]]]:
+    return {log.title: list(log.lines) for log in build_report(run).content.logs}
+
+
+def test_leaders_and_outages_come_from_the_status(run: Path) -> None:
+    report = build_report(run)
+    n1, n2 = report.data.nodes
+    assert n1.reigns == [Leadership(pytest.approx(0, abs=1), pytest.approx(60_000), 3)]
+    assert n2.outages == [
+        Outage(10_000, 20_000, "down"),
+        Outage(20_000, 30_000, "silent"),
+        Outage(51_000, None, "paused"),
+    ]
+    assert n2.lives == [Period(0, 10_000), Period(20_000, None)]
+    assert "<dt>Leaders</dt><dd>n1 in term 3</dd><dt>Outages</dt><dd>n2 paused</dd>" in report.content.evidence
+
+
+def test_each_log_is_shown_around_the_violation_and_at_its_end(run: Path) -> None:
+    logs = read_logs(run)
+    heading, *marked = [text for text, is_marked in logs["Log of n1 around the violation"] if is_marked]
+    assert "from 50.000 s to 52.000 s" in heading
+    assert [text[-8:] for text in marked] == ["line 050", "line 051", "line 052"]
+    assert [logs["Log of n1 around the violation"][index][0][-8:] for index in (0, -1)] == ["line 030", "line 072"]
+    assert logs["Log of n1 at the end"][-1] == ("line 099", False)
+    assert "no lines from about that time" in logs["Log of n2 around the violation"][-1][0]
+    assert MARKUP not in build_report(run).render_html()
+
+
+def test_a_long_line_is_cut_and_does_not_shift_the_others(run: Path) -> None:
+    (run / "n2" / "node.log").write_text("x" * 4999 + "\nduring\nafter\n")
+    counts = {0: 5000, 51: 5007, 70: 5013}
+    samples = [{"time": s * SECOND, "node": "n2", "state": "up", "log_bytes": count} for s, count in counts.items()]
+    write_lines(run / "status.jsonl", samples)
+    long, _, during, after = read_logs(run)["Log of n2 around the violation"]
+    assert long[0].endswith(f" {'x' * 1000}...")
+    assert (during, after) == (("  by 51.0 s  during", True), ("  by 70.0 s  after", False))
+
+
+@pytest.mark.parametrize("content", [None, "not JSON\n", '{"time": -1, "node": "../n1", "state": "up"}\n'])
+def test_a_run_without_usable_samples_has_the_ends_of_its_logs(run: Path, content: str | None) -> None:
+    (run / "status.jsonl").unlink()
+    if content is not None:
+        (run / "status.jsonl").write_text(content)
+    assert not build_report(run).data.nodes
+    assert list(read_logs(run)) == ["Log of n1 at the end", "Log of n2 at the end"]
