@@ -32,6 +32,7 @@ from splitbrain.harness.errors import (
 
 COMMANDS = {
     "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
+    "init": ("init:init_command", "Write an adapter, a campaign plan and a CI workflow to start from."),
     "try": ("try_system:try_command", "Smoke-test a system adapter."),
     "check": ("check:check_command", "Check recorded histories from any source."),
     "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),

@@ -88,6 +88,13 @@ def test_pytest_and_the_command_work_beside_packages_of_the_same_names(site, rep
     assert found.startswith(str(site))
 
 
+@pytest.mark.slow
+def test_the_wheel_has_the_templates_of_init(site, tmp_path):
+    run(site / "bin" / "splitbrain", "init", cwd=tmp_path, PYTHONPATH=str(site))
+    assert (site / "splitbrain" / "harness" / "commands" / "init_templates").is_dir()
+    assert len([path for path in tmp_path.rglob("*") if path.is_file()]) == 4
+
+
 # -- programs of the first version, whose packages were `checkers`, `harness` and `raft_impl` -------------------------
 
 OLD_PROGRAM = """
