@@ -22,7 +22,7 @@ ALLOW_SERVICES = "printf '#!/bin/sh\\nexit 0\\n' >/usr/sbin/policy-rc.d && chmod
 HAVE_THE_REST = "for name in chromium debootstrap ip iptables; do ln -s /bin/true /usr/local/bin/$name; done"
 """A browser alone takes minutes to install."""
 START = "service ssh start; cat /proc/[0-9]*/comm"
-ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres)')"
+ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres|mariadb|rsync)')"
 
 
 @pytest.mark.docker
@@ -49,6 +49,6 @@ def test_servers_that_tests_need_never_start_by_themselves() -> None:
     assert code == 0, output
     assert "installing:" in output
     assert "openssh-server" in output
-    running = {"sshd", "etcd", "redis-server", "postgres", "nats-server", "java"} & set(output.splitlines())
-    assert not running
+    servers = {"sshd", "etcd", "redis-server", "postgres", "nats-server", "java", "mariadbd", "rsync"}
+    assert not servers & set(output.splitlines())
     assert output.endswith("enabled:\n")

@@ -51,8 +51,15 @@ from splitbrain.harness.report.page.evidence import (
     render_failed_check,
     render_liveness_failure,
     render_timeline,
+    render_tolerated_exits,
 )
-from splitbrain.harness.report.page.logs import read_log_excerpts
+from splitbrain.harness.report.page.logs import (
+    CitedLine,
+    find_cited_line,
+    find_line_period,
+    read_cited_excerpt,
+    read_log_excerpts,
+)
 from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
@@ -161,7 +168,10 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     origin, samples = results.origin if results else None, _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes)
-    violation = data.window or _find_violation_time(results)
+    fatal_line = _find_fatal_line(directory, results)
+    periods = {"linearizable": data.window, "log-patterns": fatal_line and find_line_period(fatal_line, samples)}
+    violation = _find_violation_period(results, periods)
+    logs = read_log_excerpts(directory, origin, samples, violation or data.window)
     content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
@@ -173,10 +183,10 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
             *_collect_notes(history, data),
         ],
         commands=_suggest_commands(directory, results, test),
-        evidence=_render_evidence(results, example, history, data, violation) + _render_other_violations(results),
+        evidence=_render_evidence(results, example, history, data, violation),
         timeline=render_timeline(timeline(directory)),
         tables=_build_tables(results, faults),
-        logs=read_log_excerpts(directory, origin, samples, violation),
+        logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
     )
     return Report(content, data)
 
@@ -341,10 +351,19 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
     return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
 
 
-def _find_violation_time(results: SavedResults | None) -> Period | None:
-    """Return the moment of the first violation that has one, such as a crash."""
-    times_s = (violation_s(results, name) for name in _list_failed_checks(results)) if results else ()
-    return next((Period(1000 * time_s, 1000 * time_s) for time_s in times_s if time_s is not None), None)
+def _find_fatal_line(directory: Path, results: SavedResults | None) -> CitedLine | None:
+    """Return the first log line that matched a fatal pattern, if any did."""
+    check = results.checks.get("log-patterns") if results else None
+    return find_cited_line(directory, check.reason) if check and check.verdict is Verdict.INVALID else None
+
+
+def _find_violation_period(results: SavedResults | None, known: Mapping[str, Period | None]) -> Period | None:
+    """Return when the first failed check failed, if it has a time. `known` has the periods of some checks by name."""
+    if results is None:
+        return known["linearizable"]
+    name = next(iter(_list_failed_checks(results)), "")
+    time_s = violation_s(results, name)
+    return known.get(name) or (None if time_s is None else Period(1000 * time_s, 1000 * time_s))
 
 
 def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:
@@ -413,44 +432,39 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
 
 
 def _render_evidence(
-    results: SavedResults | None,
-    example: _Example | None,
-    history: History,
-    data: PageData,
-    violation: Period | None,
+    results: SavedResults | None, example: _Example | None, history: History, data: PageData, violation: Period | None
 ) -> str:
-    """Render the section that explains the verdict: the counterexample, or else the first check with that verdict.
+    """Render the sections that explain the verdict: the first check with that verdict, then all other failures.
 
-    Without a counterexample, it is empty for a valid run and for one without results.
+    `violation` is the time of that check's failure. The counterexample, if there is one, stands for `linearizable`.
     """
-    context = failure_context.describe_period(violation, data.faults, data.nodes) if violation else []
+    sections = []
     if example is not None and data.window is not None:
-        return render_counterexample(example, [*context, *failure_context.describe_other_checks(results)])
-    deciding = (
-        [(name, check) for name, check in results.checks.items() if check.verdict is results.verdict] if results else []
-    )
-    if results is None or results.verdict is Verdict.VALID or not deciding:
-        return ""
-    name, first_check = deciding[0]
+        context = failure_context.describe_period(data.window, data.faults, data.nodes)
+        sections.append(render_counterexample(example, [*context, *failure_context.describe_other_checks(results)]))
+    if results is None:
+        return "".join(sections)
+    drawn = results.checks.get("linearizable") if sections else None
+    deciding = next((name for name, check in results.checks.items() if check.verdict is results.verdict), None)
+    if deciding is not None and results.verdict is not Verdict.VALID and results.checks[deciding] is not drawn:
+        sections.insert(0, _render_check(deciding, results, history, data, violation))
+    further = [failure for failure in results.further_failures if failure is not drawn]
+    sections += [render_additional_violation(failure.reason, failure.detail) for failure in further]
+    if (exits := results.checks.get("exits")) and exits.verdict is Verdict.VALID and exits.detail:
+        sections.append(render_tolerated_exits(exits.reason, exits.detail))
+    return "".join(sections)
+
+
+def _render_check(name: str, results: SavedResults, history: History, data: PageData, violation: Period | None) -> str:
+    """Render the section of a check that is not valid, and that has no counterexample."""
     if name == "recovery":
         failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
-        return render_liveness_failure(
-            failure_context.describe_liveness_failure(
-                history.operations, TimeScale.from_history(history), data.faults, data.nodes
-            ),
-            failed,
-        )
-    has_time = violation_s(results, name) is not None
-    return render_failed_check(name, first_check.reason, first_check.detail, context if has_time else [])
-
-
-def _render_other_violations(results: SavedResults | None) -> str:
-    """Return a section for each failure after the first, including those of other checks."""
-    return (
-        "".join(render_additional_violation(failure.reason, failure.detail) for failure in results.further_failures)
-        if results
-        else ""
-    )
+        scale = TimeScale.from_history(history)
+        context = failure_context.describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
+        return render_liveness_failure(context, failed)
+    check = results.checks[name]
+    context = failure_context.describe_period(violation, data.faults, data.nodes) if violation else []
+    return render_failed_check(name, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:

@@ -56,18 +56,27 @@ def render_liveness_failure(context: Sequence[ContextItem], failed: Sequence[Ope
     return _render_section("No progress after the last fault was healed", _render_context(context), operations)
 
 
-def render_failed_check(check: str, reason: str, detail: str, context: Sequence[ContextItem] = ()) -> str:
-    """Return the section for any other check that failed."""
-    lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
-    title = f"Check {escape_html(check)} failed"
-    return _render_section(title, f"<p>{escape_html(reason)}</p>", _render_context(context) if context else "", lines)
+def render_failed_check(
+    check: str, reason: str, detail: str, context: Sequence[ContextItem] = (), is_unknown: bool = False
+) -> str:
+    """Return the section for any other check that failed, or that reached no verdict."""
+    title = f"Check {escape_html(check)} {'has no verdict' if is_unknown else 'failed'}"
+    return _render_section(title, _render_context(context) if context else "", _render_reason(reason, detail))
 
 
 def render_additional_violation(reason: str, detail: str) -> str:
     """Return the section for a violation besides the first."""
-    return _render_section(
-        "Another kind of violation", f"<p>{escape_html(reason)}</p>", f'<pre tabindex="0">{_escape_lines(detail)}</pre>'
-    )
+    return _render_section("Another kind of violation", _render_reason(reason, detail))
+
+
+def render_tolerated_exits(reason: str, detail: str) -> str:
+    """Return the section for exits of nodes that do not fail the run."""
+    return _render_section("Exits that no fault explains", _render_reason(reason, detail))
+
+
+def _render_reason(reason: str, detail: str) -> str:
+    lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
+    return f"<p>{escape_html(reason)}</p>{lines}"
 
 
 def render_timeline(entries: Sequence[TimelineEntry]) -> str:

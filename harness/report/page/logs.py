@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import glob
+import re
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
@@ -26,6 +29,13 @@ _SAMPLE_DELAY_MS = 1000.0
 """How long after a line was printed a sample usually has counted it."""
 
 
+class CitedLine(NamedTuple):
+    """A line of a node's log that matched a fatal pattern. The first line has the number 1."""
+
+    path: Path
+    number: int
+
+
 class _TimedLine(NamedTuple):
     """A line that was printed between two times, which are equal if the line has its own timestamp."""
 
@@ -41,6 +51,31 @@ class _Timestamp(msgspec.Struct):
 
 
 _decode = msgspec.json.Decoder(_Timestamp).decode
+
+
+def find_cited_line(directory: Path, reason: str) -> CitedLine | None:
+    """Return the line that a failure of the check `log-patterns` cites as `n1/node.log:12`, if the run has that log."""
+    if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", reason)) is None:
+        return None
+    paths = (path for path in node_files(directory, glob.escape(match[2])) if path.parent.name == match[1])
+    return next((CitedLine(path, int(match[3])) for path in paths), None)
+
+
+def find_line_period(line: CitedLine, samples: Mapping[str, Sequence[StatusSample]]) -> Period | None:
+    """Return about when a line was printed, or None if no sample counted it."""
+    if line.path.name != "node.log":
+        return None
+    lines = _time_lines_by_samples(line.path, samples.get(line.path.parent.name, ()))
+    timed = next(islice(lines, line.number - 1, None), None)
+    return Period(timed.earliest_ms, timed.latest_ms) if timed and timed.latest_ms < inf else None
+
+
+def read_cited_excerpt(line: CitedLine) -> LogExcerpt:
+    """Return the line, marked, between the lines around it."""
+    numbered = enumerate((text for _, text in _read_lines(line.path)), 1)
+    around = islice(numbered, max(0, line.number - 1 - _CONTEXT_LINES), line.number + _CONTEXT_LINES)
+    lines = [LogLine(f"{number:7}  {text}", number == line.number) for number, text in around]
+    return LogExcerpt(f"{line.path.parent.name}/{line.path.name} around the fatal line", lines)
 
 
 def read_log_excerpts(

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.report.page.chart_data_types import Leadership, Outage, Period
 from splitbrain.harness.report.page.collect import build_report
+from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
+from splitbrain.harness.run.violation_records import DescribedViolation
 
 SECOND = 10**9
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -84,3 +92,45 @@ def test_a_run_without_usable_samples_has_the_ends_of_its_logs(run: Path, conten
         (run / "status.jsonl").write_text(content)
     assert not build_report(run).data.nodes
     assert list(read_logs(run)) == ["Log of n1 at the end", "Log of n2 at the end"]
+
+
+def write_results(run: Path, checks: dict[str, Check], faults: Sequence[FaultRow] = ()) -> None:
+    verdict = merge(check.verdict for check in checks.values())
+    results = {"verdict": verdict, "reason": "a reason", "checks": checks, "faults": faults}
+    (run / "results.json").write_bytes(msgspec.json.encode(results))
+
+
+def test_a_fatal_line_is_marked_and_places_the_logs_of_the_other_nodes(run: Path) -> None:
+    write_results(
+        run, {"log-patterns": check_log_patterns(["e 07[05]"], measure_logs(run, ["n1", "n2"], ["node.log"]))}
+    )
+    logs = read_logs(run)
+    assert [line for line in logs["n1/node.log around the fatal line"] if line[1]] == [("     71  line 070", True)]
+    assert "from 69.000 s to 70.000 s" in logs["Log of n2 around the violation"][-1][0]
+
+
+def test_a_crash_that_decides_the_verdict_comes_before_the_counterexample(run: Path) -> None:
+    crash = Failure("n2 crashed", "panic: oh no", DescribedViolation("a crash", time_ns=15 * SECOND))
+    write_results(run, {"exits": failed_check([crash]), "linearizable": Check(Verdict.INVALID, "a stale read")})
+    content = build_report(run).content
+    assert re.findall("<h2>(.*?)[:<]", content.evidence) == ["Check exits failed", "Counterexample"]
+    assert re.search("n2 down.*panic: oh no.*n2 paused", content.evidence, re.DOTALL)
+    assert "the violation, at 15.000 s" in next(line.text for line in content.logs[0].lines if line.is_marked)
+
+
+def test_exits_that_do_not_fail_the_run_are_shown(run: Path) -> None:
+    write_results(run, {"exits": Check(Verdict.VALID, "n2 exited with status 3", "its last line")})
+    assert re.search("Exits that no fault explains.*status 3.*its last line", build_report(run).content.evidence)
+
+
+def test_custom_faults_and_checks_may_have_any_name_and_evidence(run: Path) -> None:
+    faults = [
+        FaultRow(fault=MARKUP, asked=MARKUP, resolved="n1", begin=1, end=2, evidence={"returned": [MARKUP]}),
+        FaultRow(fault="clockwork", asked="clockwork", resolved="n1 is wound", begin=3, trouble="it raised KeyError"),
+    ]
+    write_results(run, {MARKUP: Check(Verdict.UNKNOWN, MARKUP, MARKUP)}, faults)
+    report = build_report(run)
+    assert [fault.evidence for fault in report.data.faults] == [f"returned {[MARKUP]}", "none; it raised KeyError"]
+    assert not report.data.nodes[0].clocks
+    assert "&gt; has no verdict</h2>" in report.content.evidence
+    assert MARKUP not in report.render_html()

@@ -1,0 +1,36 @@
+"""The Galera and MongoDB examples under partitions: strict reads are consistent, and weak reads are not."""
+
+from __future__ import annotations
+
+import os
+import shutil
+
+import pytest
+
+from support import ROOT
+from support.local_commands import run_test
+
+pytestmark = pytest.mark.slow
+
+OPTIONS = "--nemesis partition --interval 2 --time-limit 6 --seed 1 --tuning reads="
+
+
+@pytest.mark.parametrize(("reads", "verdict"), [("strict", "valid"), ("weak", "invalid")])
+def test_galera(tmp_path, reads, verdict):
+    if not os.path.exists("/usr/lib/galera/libgalera_smm.so"):
+        absent = pytest.fail if os.environ.get("CI") else pytest.skip
+        absent("no Galera: make test-setup installs it where it runs as root")
+    if os.geteuid() != 0:
+        pytest.skip("the server switches to the user mysql, which only root can always map")
+    results = run_test(tmp_path, ROOT / "examples" / "galera" / "galera.py", OPTIONS + reads)
+    assert results["checks"]["linearizable"]["verdict"] == verdict, results["reason"]
+    assert results["checks"]["replicas"]["verdict"] == "valid", results["checks"]
+
+
+@pytest.mark.skipif(not shutil.which(os.environ.get("MONGOD", "mongod")), reason="mongod is not installed")
+@pytest.mark.parametrize(("reads", "verdict"), [("strict", "valid"), ("weak", "invalid")])
+def test_mongodb(tmp_path, reads, verdict):
+    results = run_test(tmp_path, ROOT / "examples" / "mongodb" / "mongodb.py", OPTIONS + reads)
+    assert results["checks"]["linearizable"]["verdict"] == verdict, results["reason"]
+    assert results["checks"]["log-patterns"]["verdict"] == "valid"
+    assert not list((tmp_path / "run").glob("*/data/*"))
