@@ -34,8 +34,8 @@ _FAULT_CLASSES = (
     DiskFault,
     TransferFault,
     EventFault,
-    MembershipFault,
     UpgradeFault,
+    MembershipFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.agent.command_runner import NOT_STARTED, BoundedOutput, CommandResult
 from splitbrain.harness.environments.docker.exec_channel import STDOUT, ExecChannel
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import remove_container
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -30,7 +31,9 @@ from splitbrain.harness.agent.procfs import all_pids, descendants
 def is_marked(pid):
     with contextlib.suppress(OSError):
         return b"\\0" + sys.argv[1].encode() in b"\\0" + pathlib.Path(f"/proc/{pid}/environ").read_bytes()
-while marked := list(filter(is_marked, all_pids())):
+killed = set()  # a process of a paused container stays until it is resumed
+while marked := set(filter(is_marked, all_pids())) - killed:
+    killed |= marked
     for pid in [*marked, *(child.pid for parent in marked for child in descendants(parent))]:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, 9)
@@ -51,6 +54,7 @@ class ContainerCommand(ExecChannel):
         super().__init__(client, container, command, variables, has_input=bool(stdin))
         self._outputs = (BoundedOutput(), BoundedOutput())
         self._status: int | None = None
+        self._is_closed = False
         if stdin:
             threading.Thread(target=self._write_input, args=(stdin,), name="docker", daemon=True).start()
 
@@ -60,15 +64,27 @@ class ContainerCommand(ExecChannel):
             self.close_input()
 
     def wait(self) -> None:
-        """Collect the output until the command has exited. Raises OSError if the engine reports no exit status."""
-        while frame := self.receive_frame():
-            self._outputs[frame[0] != STDOUT].append(frame[1])
+        """Collect the output until the command exits or is closed. Raises OSError if the engine loses track of it."""
+        try:
+            while frame := self.receive_frame():
+                self._outputs[frame[0] != STDOUT].append(frame[1])
+            if not self._is_closed:
+                self._status = self._wait_for_exit_code()
+        except OSError:
+            if not self._is_closed:
+                raise
+
+    def _wait_for_exit_code(self) -> int:
         deadline_s = time.monotonic() + _EXIT_CODE_TIMEOUT_S
         while (state := self._client.api.exec_inspect(self._execution))["Running"] or state["ExitCode"] is None:
             if time.monotonic() > deadline_s:
                 raise ConnectionResetError("the connection to the command was lost")
             time.sleep(_POLL_S)
-        self._status = state["ExitCode"]
+        return int(state["ExitCode"])
+
+    def close(self) -> None:
+        self._is_closed = True
+        super().close()
 
     def result(self) -> CommandResult:
         """Return the output so far, with the exit status if there is one."""
@@ -100,6 +116,9 @@ def kill_commands(client: DockerClient, name: str, agent: str, mark: str) -> Non
         pid_mode=f"container:{name}",
         auto_remove=True,
     )
-    killer.start()
-    with suppress(NotFound):  # it has finished already
-        killer.wait(condition="removed")
+    try:
+        killer.start()
+        with suppress(NotFound):  # it has finished already
+            killer.wait(condition="removed")
+    finally:
+        remove_container(client, str(killer.id))  # the engine removes only a container that has started

@@ -105,7 +105,7 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str 
 
     Commands of `node.run` whose mark begins with `mark` are killed, unless it is None.
     """
-    from docker.errors import NotFound
+    from docker.errors import APIError, NotFound
 
     changes = []
     with suppress(NotFound):  # it was never created, or has been removed before
@@ -116,7 +116,7 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str 
             if code:
                 raise OSError(f"the packet filters of {name} cannot be removed: {output!r}")
         if mark is not None:
-            with suppress(NotFound):  # the container is gone, but its sidecar still has to be removed
+            with suppress(APIError):  # undoing the faults matters more, and the container may be gone
                 kill_commands(client, name, agent, mark)
         remove_container(client, agent)
         changes.append(f"removed {agent}")

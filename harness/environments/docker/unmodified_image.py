@@ -160,7 +160,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
                 await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
             except TimeoutError:
                 result, kill = running.result(), partial(kill_commands, agent=self._agent_container(node), mark=mark)
-                await self._call_container(f"kill a command on {node}", container, kill)
+                with suppress(EnvironmentFailure):  # a fault may kill the container meanwhile; else the teardown will
+                    await self._call_container(f"kill a command on {node}", container, kill)
                 return result._replace(status=None)
             except OSError as error:
                 raise EnvironmentFailure(f"docker: run a command on {node}: {error}") from error

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.user_namespace import has_other_users
 from support.waiting import eventually
 
 DEADLINE_S = 30.0
@@ -130,7 +131,7 @@ def readable_copy() -> Iterator[Path]:
         yield Path(folder)
 
 
-def as_nobody(copy: Path, code: str) -> subprocess.CompletedProcess[str]:
+def as_nobody(copy: Path, code: str, *prefix: str) -> subprocess.CompletedProcess[str]:
     """Run the code as an unprivileged user, without the libraries that are installed here."""
     if os.geteuid() != 0:
         pytest.skip("only root can become somebody else")
@@ -138,7 +139,7 @@ def as_nobody(copy: Path, code: str) -> subprocess.CompletedProcess[str]:
         pytest.skip("no Python that any user can run")
     nobody = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
     return subprocess.run(
-        [*nobody, "/usr/bin/python3", "-c", code],
+        [*prefix, *nobody, "/usr/bin/python3", "-c", code],
         env={"PATH": "/usr/bin:/bin", "PYTHONPATH": str(copy)},
         cwd="/",
         capture_output=True,
@@ -157,6 +158,36 @@ def test_it_works_without_root(readable_copy: Path) -> None:
     )
     ran = as_nobody(readable_copy, code)
     assert (ran.returncode, ran.stdout.split()) == (5, ["None", "0", "-N", "OURS"]), ran.stderr
+
+
+SWITCH_USER = "chown 65534 file && setpriv --reuid=65534 --regid=65534 --groups=1 id -u"
+
+
+def test_root_can_switch_to_any_user(tmp_path: Path) -> None:
+    if os.geteuid() != 0 or not has_other_users():
+        pytest.skip("only the machine's root has all ids")
+    (tmp_path / "file").touch()
+    ran = subprocess.run(outside("sh", "-c", SWITCH_USER), cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert (ran.stdout, (tmp_path / "file").stat().st_uid) == ("65534\n", NOBODY)
+
+
+def test_a_user_with_subordinate_ids_can_switch_and_gets_the_files_back(readable_copy: Path, tmp_path: Path) -> None:
+    if shutil.which("newuidmap") is None or not Path("/etc/subuid").exists():
+        pytest.skip("no newuidmap: install the package uidmap")
+    (tmp_path / "ids").write_text("nobody:300000:65536\n")
+    mounts = f'mount --bind {tmp_path}/ids /etc/subuid && mount --bind {tmp_path}/ids /etc/subgid && exec "$@"'
+    code = f"""
+import os, tempfile
+from splitbrain.harness.environments import reexec_in_namespace, user_namespace
+with tempfile.TemporaryDirectory() as directory:
+    os.chdir(directory)
+    reexec_in_namespace.reexecute(["sh", "-c", "mkdir -p file/below && {SWITCH_USER}"])
+    print(os.stat("file").st_uid)
+    user_namespace.restore_ownership([directory])
+    print(os.stat("file").st_uid)
+"""
+    ran = as_nobody(readable_copy, code, "unshare", "--mount", "sh", "-c", mounts, "sh")
+    assert (ran.returncode, ran.stdout.split()) == (0, ["65534", "365533", str(NOBODY)]), ran.stderr
 
 
 _NETWORKS = '''

@@ -17,6 +17,7 @@ from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesi
 from splitbrain.harness.nemesis.select_faults import select_possible_faults
 
 EVERYTHING = frozenset(Capability)
+IN_ALL = [name for name, fault in FAULTS.items() if fault.is_in_all]
 
 
 @st.composite
@@ -55,7 +56,7 @@ def test_a_list_is_read_back_as_it_was_written(text, interval_s):
 @given(st.floats(0.001, 1e7))
 def test_all_is_written_as_all_and_read_back(interval_s):
     specs = parse_nemesis("all", interval_s)
-    assert [spec.name for spec in specs] == list(FAULTS)
+    assert [spec.name for spec in specs] == IN_ALL
     assert not any(spec.named for spec in specs)
     assert format_nemesis(specs).startswith("all:interval=")
     assert parse_nemesis(format_nemesis(specs), 1.0) == specs
@@ -143,7 +144,7 @@ def test_a_fault_that_came_with_all_is_rarer_than_one_that_was_named():
 
 def test_nothing_is_skipped_where_everything_is_possible():
     faults, skipped = select_possible_faults(parse_nemesis("all", 5.0), EVERYTHING, "docker")
-    assert [fault.fault.name for fault in faults] == list(FAULTS)
+    assert [fault.fault.name for fault in faults] == IN_ALL
     assert skipped == {}
     assert all(fault.kinds == tuple(fault.fault.choices.get("kind", ("",))) for fault in faults)
 
@@ -159,7 +160,7 @@ def test_an_impossible_fault_is_an_error_if_named_and_skipped_if_not(fault):
     faults, skipped = select_possible_faults(parse_nemesis("all", 5.0), without, "local")
     assert fault.name not in [fault.fault.name for fault in faults]
     mine = {f"{fault.name}:{kind}" if kind else fault.name for kind in kinds}
-    assert mine <= set(skipped)
+    assert (mine <= set(skipped)) == fault.is_in_all
     assert all(reason.startswith("local lacks ") for reason in skipped.values())
 
 

@@ -16,7 +16,7 @@ from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import FAULTS as BUILT_IN_FAULTS
 from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
 from splitbrain.harness.nemesis.random_schedule import (
     MAX_ADAPTIVE_OVERTIME_S,
@@ -31,6 +31,8 @@ from splitbrain.harness.nemesis.random_schedule import (
 from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
+
+FAULTS = {name: fault for name, fault in BUILT_IN_FAULTS.items() if fault.is_in_all}
 
 
 def recurring(*names, interval_s=5.0, rarity=1.0):

@@ -69,6 +69,7 @@ def test_commands_leave_nothing_in_an_attached_container(cleanup: str) -> None:
         try:
             await environment.setup()
             await asyncio.to_thread(use, environment.location("n1"))
+            assert await environment.pause("n1")
             if cleanup == "heal":
                 await AttachEnvironment.reclaim(environment.cleanup_record(), print)
         finally:
@@ -78,6 +79,6 @@ def test_commands_leave_nothing_in_an_attached_container(cleanup: str) -> None:
         connect = ["python3", "-c", "import socket; socket.create_connection(('localhost', 7000))"]
         eventually("it listens", lambda: not on_engine(lambda c: c.containers.get(container).exec_run(connect))[0], 30)
         environment.run(main)
-        assert list_commands(container) == [server]
+        eventually("only the server is left", lambda: list_commands(container) == [server], 30)
     finally:
         on_engine(lambda client: client.api.remove_container(container, force=True))

@@ -37,7 +37,12 @@ every_fault = pytest.mark.parametrize("fault", FAULTS.values(), ids=lambda fault
 
 @every_fault
 def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
-    assert {field.name for field in fields(fault)} == {"draw", *fault.choices, *fault.parameters}
+    assert {field.name for field in fields(fault)} == {
+        "draw",
+        *fault.choices,
+        *fault.parameters,
+        *fault.text_parameters,
+    }
 
 
 @given(faults, random_views, seeds)

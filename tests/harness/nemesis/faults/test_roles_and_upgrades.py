@@ -117,10 +117,10 @@ def test_an_image_can_have_setup_commands_roles_and_a_second_image(tmp_path: Pat
         image, upgrade_image = old_image, "splitbrain-test-upgraded:latest"
 
         def setup_commands(self, node, nodes):
-            return [["sh", "-c", "cp server.py copy.py && echo v1 prepared"]]
+            return [["sh", "-c", "cp server.py prepared.py && echo v1 prepared"]]
 
         def command(self, node, nodes):
-            return ["python3", "copy.py", str(node.port), "v1"]
+            return ["python3", "prepared.py", str(node.port), "v1"]
 
         def role_commands(self, node, nodes):
             helper = ["sh", "-c", "trap exit TERM; sleep 600 & wait"]
