@@ -8,6 +8,7 @@ from __future__ import annotations
 import ctypes
 import os
 import stat
+import threading
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -35,6 +36,7 @@ class PrivateTmp:
     def __init__(self) -> None:
         self._shown: set[tuple[str, int]] = set()
         """The name and inode of each entry that has been added. One that the node has removed does not come back."""
+        self._lock = threading.Lock()
         _call("unshare", _CLONE_NEWNS)
         _mount("none", Path("/"), flags=_RECURSIVE_PRIVATE)
         machine_tmp = os.open(_TMP, os.O_PATH)
@@ -55,11 +57,12 @@ class PrivateTmp:
         """
         _call("unshare", _CLONE_FS)
         _call("setns", self._namespace, _CLONE_NEWNS)
-        for name in os.listdir(_MACHINE_TMP):
-            with suppress(OSError):  # it has just been removed, or the node has an entry of that name
-                if (identity := (name, os.lstat(_MACHINE_TMP / name).st_ino)) not in self._shown:
-                    self._shown.add(identity)
+        with self._lock:
+            entries = {(entry.name, entry.inode()) for entry in os.scandir(_MACHINE_TMP)}
+            for name, _ in entries - self._shown:
+                with suppress(OSError):  # it has just been removed, or the node has an entry of that name
                     _show_entry(_MACHINE_TMP / name, _TMP / name)
+            self._shown = entries
 
     def command_prefix(self) -> list[str]:
         """Return the command prefix that runs a program in the namespace, in the current directory."""
