@@ -52,14 +52,15 @@ def _list_writable_files(pid: int) -> Iterator[str]:
 
 
 def _find_configured_paths(fixture: Fixture, node: Node) -> set[str]:
-    """Return the absolute paths mentioned in the node's command, environment variables and generated files.
+    """Return the absolute paths mentioned in the node's commands, environment variables and generated files.
 
     Only paths below the usual places for data, such as /tmp and /var, are recognised.
     """
     nodes = [fixture.environment.location(name) for name in fixture.environment.nodes]
     location, system = fixture.environment.location(node), fixture.system
+    commands = system.role_commands(location, nodes).values() or [system.command(location, nodes)]
     texts = [
-        *system.command(location, nodes),
+        *(word for command in commands for word in command),
         *system.variables(location, nodes).values(),
         *system.files(location, nodes).values(),
     ]

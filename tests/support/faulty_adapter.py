@@ -78,7 +78,7 @@ class Mistaken(System):
     def command(self, node, nodes):
         host = "127.0.0.1" if self.mistake == "loopback" else "0.0.0.0"
         port = node.port + (5 if self.mistake == "other-port" else 0)
-        path = {"memory": "", "shared-data": "/tmp/registers-of-all-nodes"}.get(self.mistake, "data/registers")
+        path = {"memory": "", "shared-data": "/var/tmp/registers-of-all-nodes"}.get(self.mistake, "data/registers")
         if self.mistake == "typo-in-command":
             path = node.dta
         server = [node.python, "server.py", host, str(port), path, self.mistake]

@@ -46,7 +46,7 @@ MISTAKES = [
         "typo-in-command",
         "`command` raised AttributeError: 'NodeLocation' object has no attribute 'dta' (faulty_adapter.py:",
     ),
-    ("shared-data", "n1 writes to /tmp/registers-of-all-nodes, shared with other nodes and later runs"),
+    ("shared-data", "n1 writes to /var/tmp/registers-of-all-nodes, shared with other nodes and later runs"),
     ("definite", "remove that exception from `definite`"),
     ("swallow-timeouts", "`write` returned None while all nodes were paused"),
     ("bytes", "`read` returned b'1' instead of 1; return values exactly as they were written"),

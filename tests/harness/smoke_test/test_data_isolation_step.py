@@ -1,0 +1,35 @@
+"""The step of `splitbrain try` that finds files which nodes share."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain import NodeLocation, System
+from splitbrain.harness.agent.measurement_types import PortUse
+from splitbrain.harness.smoke_test import data_isolation_step
+from splitbrain.harness.smoke_test.step_exceptions import StepFailed
+
+
+class Roles(System):
+    def role_commands(self, node, nodes):
+        return {"storage": ["store", "--file=/srv/run/n10/wal"]}
+
+
+def check_node(name):
+    async def observe(node):
+        return {PortUse: PortUse(())}
+
+    location = NodeLocation(name, "10.0.0.1", 7000, f"/srv/run/{name}", "python")
+    environment = SimpleNamespace(name="local", nodes=[name], observe=observe, location=lambda node: location)
+    fixture = SimpleNamespace(environment=environment, system=Roles(), began_s=0)
+    return asyncio.run(data_isolation_step.check_data_directory(fixture))
+
+
+def test_a_directory_whose_name_begins_with_that_of_the_node_is_not_its_own(monkeypatch):
+    monkeypatch.setattr(data_isolation_step, "_find_files_written_since", lambda began_s, paths: paths)
+    assert "only to their own" in check_node("n10")
+    with pytest.raises(StepFailed, match="n1 writes to /srv/run/n10/wal"):
+        check_node("n1")
