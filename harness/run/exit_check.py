@@ -43,7 +43,7 @@ def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
     return [
         ExitRow(
             node=node_exit.node,
-            role=node_exit.role,
+            role=node_exit.ending.role,
             time=node_exit.latest_ns / 1e9,
             status=node_exit.ending.code,
             signal=node_exit.ending.signal or node_exit.crash_signal,
@@ -84,7 +84,7 @@ def _build_signal_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
     lines = crash.last_lines
     output = f": {short(lines[_find_cause(lines, patterns)], _MAX_LINE_LENGTH)}" if lines else "; it printed nothing"
     violation = DescribedViolation(
-        format_crash_rule(str(crash.crash_signal)), crash.role or "", time_ns=crash.latest_ns
+        format_crash_rule(str(crash.crash_signal)), crash.ending.role or "", time_ns=crash.latest_ns
     )
     return Failure(f"{_describe_exit(crash)}{output}", "", violation)
 
@@ -92,7 +92,7 @@ def _build_signal_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
 def _describe_exit(node_exit: Exit) -> str:
     """Return which process exited, how and when."""
     ending = node_exit.ending
-    who = node_exit.node if node_exit.role is None else f"{node_exit.node} ({node_exit.role})"
+    who = node_exit.node if node_exit.ending.role is None else f"{node_exit.node} ({node_exit.ending.role})"
     if node_exit.crash_signal is not None:
         how = f"crashed with {node_exit.crash_signal} (status {ending.code})"
     elif ending.signal is not None:

@@ -42,11 +42,6 @@ class Exit(msgspec.Struct, frozen=True):
         return CRASH_SIGNALS.get(self.ending.code)
 
     @property
-    def role(self) -> str | None:
-        """The role of the process, if the node has several."""
-        return getattr(self.ending, "role", None) or None
-
-    @property
     def last_lines(self) -> Sequence[str]:
         """The last lines that the node had printed, as far as they are known."""
         return self.ending.last_lines or ((self.ending.words,) if self.ending.words else ())

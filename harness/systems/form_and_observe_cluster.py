@@ -162,7 +162,8 @@ class Cluster(msgspec.Struct, frozen=True):
         if environment.is_simulated or may_be_restarted or type(system).problem is not System.problem:
             return False
         for node in silent:
-            if not await environment.is_running(node) and await environment.unexpected_exits(node):
+            # While any role of the node runs, it may be the one that `status` asks, and may still be starting.
+            if (await environment.observe(node)).pid is None and await environment.unexpected_exits(node):
                 return True
         return False
 
