@@ -19,12 +19,20 @@ innodb_buffer_pool_size = 32M
 innodb_log_file_size = 8M
 wsrep_on = ON
 wsrep_provider = /usr/lib/galera/libgalera_smm.so
-wsrep_provider_options = "gcache.size=8M"
+# By default, the others wait 5 s for a node that is cut off, which is as long as many faults last.
+wsrep_provider_options = "gcache.size=8M; evs.suspect_timeout=PT2S; evs.keepalive_period=PT0.5S"
 wsrep_cluster_address = gcomm://{peers}
 wsrep_node_address = {node.address}
 wsrep_sst_method = rsync
 !include {node.directory}/bootstrap.cnf
 """
+
+SESSION_SETTINGS = {
+    # The node catches up with the cluster before each statement.
+    "strict": "SET wsrep_sync_wait = 7",
+    # It does so only before updates, and answers reads even while it is cut off.
+    "weak": "SET wsrep_sync_wait = 6, wsrep_dirty_reads = ON",
+}
 
 
 class ReplicasAgree(Check):
@@ -81,7 +89,7 @@ class Galera(System):
 
     def client(self, node, nodes):
         # The driver times out first, so that the history has its error message.
-        return Client(connect(node, 0.9 * self.operation_timeout_s, waits=self.tuning["reads"] == "strict"))
+        return Client(connect(node, 0.9 * self.operation_timeout_s, self.tuning["reads"]))
 
 
 class Client:
@@ -89,33 +97,32 @@ class Client:
         self.connection, self.cursor = connection, connection.cursor()
 
     def read(self, key):
-        self.cursor.execute("SELECT value FROM registers WHERE name = %s", [str(key)])
+        self.cursor.execute("SELECT value FROM test.registers WHERE name = %s", [str(key)])
         row = self.cursor.fetchone()
         return row and json.loads(row[0])
 
     def write(self, key, value):
-        self.cursor.execute("REPLACE INTO registers VALUES (%s, %s)", [str(key), json.dumps(value)])
+        self.cursor.execute("REPLACE INTO test.registers VALUES (%s, %s)", [str(key), json.dumps(value)])
 
     def cas(self, key, old, new):
         if old is None:
-            return self.cursor.execute("INSERT IGNORE INTO registers VALUES (%s, %s)", [str(key), json.dumps(new)]) == 1
-        update = "UPDATE registers SET value = %s WHERE name = %s AND value = %s"
+            insert = "INSERT IGNORE INTO test.registers VALUES (%s, %s)"
+            return self.cursor.execute(insert, [str(key), json.dumps(new)]) == 1
+        update = "UPDATE test.registers SET value = %s WHERE name = %s AND value = %s"
         return self.cursor.execute(update, [json.dumps(new), str(key), json.dumps(old)]) == 1
 
     def close(self):
         self.connection.close()
 
 
-def connect(node, timeout_s, waits=True):
-    """Connect to a node. It catches up with the cluster before each update and, with `waits`, before each read."""
+def connect(node, timeout_s, reads="strict"):
     return pymysql.connect(
         host=node.address,
         port=node.port,
         user="test",
-        database="test",
         autocommit=True,
         ssl_disabled=True,
-        init_command=f"SET wsrep_sync_wait = {7 if waits else 6}",
+        init_command=SESSION_SETTINGS[reads],
         client_flag=pymysql.constants.CLIENT.FOUND_ROWS,  # count the rows that match, even if they do not change
         connect_timeout=timeout_s,
         read_timeout=timeout_s,
@@ -125,5 +132,5 @@ def connect(node, timeout_s, waits=True):
 
 def read_table(node, timeout_s=10):
     with connect(node, timeout_s) as connection, connection.cursor() as cursor:
-        cursor.execute("SELECT name, value FROM registers")
+        cursor.execute("SELECT name, value FROM test.registers")
         return set(cursor.fetchall())
