@@ -53,6 +53,7 @@ class Galera(System):
     packages = ["mariadb-server", "galera-4", "rsync"]
     port = 3306
     checks = [ReplicasAgree]
+    fatal_log_patterns = ["Reversing history"]  # the node has applied a write that the cluster has lost
     operation_timeout_s = 2
     status_timeout_s = 2
     startup_timeout_s = 180  # the nodes join one at a time, and each copies the whole database

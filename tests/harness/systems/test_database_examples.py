@@ -12,7 +12,8 @@ from support.local_commands import run_test
 
 pytestmark = pytest.mark.slow
 
-OPTIONS = "--nemesis partition --interval 2 --time-limit 6 --seed 1 --tuning reads="
+# Galera does not always recover from an asymmetric partition.
+OPTIONS = "--nemesis partition:one --interval 5 --time-limit 10 --seed 1 --tuning reads="
 
 
 @pytest.mark.parametrize(("reads", "verdict"), [("strict", "valid"), ("weak", "invalid")])
