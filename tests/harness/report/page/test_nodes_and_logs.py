@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from playwright.sync_api import Browser
 
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
@@ -17,6 +18,7 @@ from splitbrain.harness.report.page.collect import build_report
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
 from splitbrain.harness.run.violation_records import DescribedViolation
+from support.browser_page import Opened
 
 SECOND = 10**9
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -134,3 +136,13 @@ def test_custom_faults_and_checks_may_have_any_name_and_evidence(run: Path) -> N
     assert not report.data.nodes[0].clocks
     assert "&gt; has no verdict</h2>" in report.content.evidence
     assert MARKUP not in report.render_html()
+
+
+@pytest.mark.slow
+def test_hovering_over_an_outage_names_it(run: Path, browser: Browser) -> None:
+    (run / "report.html").write_text(build_report(run).render_html())
+    opened = Opened(browser, run / "report.html")
+    x = opened.page.evaluate("axis.x(15000, ruler.clientWidth)")
+    opened.page.hover("#cluster", position={"x": x, "y": 44})
+    assert opened.page.inner_text("#tooltip").split() == ["node", "n2", "state", "down"]
+    opened.close()
