@@ -36,6 +36,8 @@ nav:
   - Home: index.md
   - How-to guides:
       - Test your own system: systems.md
+      - Start from a template or an example: examples.md
+      - Add faults, checks and roles: extending.md
       - Choose a workload: workloads.md
       - Inject faults: faults.md
       - Check histories: checking.md
