@@ -47,7 +47,7 @@ class MongoDB(System):
         if not (hello["isWritablePrimary"] or hello["secondary"]):
             return None  # it is starting, or rolling back
         leader = next((peer.name for peer in nodes if host(peer) == hello.get("primary")), None)
-        return NodeStatus(leads=hello["isWritablePrimary"], leader=leader, term=int(hello["lastWrite"]["opTime"]["t"]))
+        return NodeStatus(leads=hello["isWritablePrimary"], leader=leader, term=hello["lastWrite"]["opTime"]["t"])
 
     def client(self, node, nodes):
         # The driver times out first, so that the history has its error message.

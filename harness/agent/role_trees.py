@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from .measurement_types import ProcessExit
-from .node_process import NodeProcess, NodeTree, read_lines
+from .node_process import NodeProcess, NodeTree
 from .procfs import ProcessState
 
 ROLES_DIRECTORY = ".roles"
@@ -19,7 +19,6 @@ class RoleTrees(NodeProcess):
     def __init__(self, directory: Path) -> None:
         super().__init__(directory / "node.pid")  # never written; its name appears in error messages
         self._root = directory / ROLES_DIRECTORY
-        self._exit_order_file = directory / "ends.order"
         self.roles = {path.name: NodeTree(path) for path in sorted(self._root.glob("*"))}
 
     def add_role(self, role: str) -> NodeTree:
@@ -49,17 +48,7 @@ class RoleTrees(NodeProcess):
         return any(tree.has_exited_unexpectedly() for tree in self.roles.values())
 
     def unexpected_exits(self) -> list[ProcessExit]:
-        """Return the exits of all roles. New ones come last, because the harness skips those that it has counted."""
-        exits = {
-            f"{role} {ending.pid}": ending._replace(role=role)
-            for role, tree in self.roles.items()
-            for ending in tree.unexpected_exits()
-        }
-        known = read_lines(self._exit_order_file)
-        if new := [key for key in exits if key not in known]:
-            with self._exit_order_file.open("a", encoding="ascii") as file:
-                file.writelines(f"{key}\n" for key in new)
-        return [exits[key] for key in (*known, *new) if key in exits]
+        return [ending._replace(role=role) for role, tree in self.roles.items() for ending in tree.unexpected_exits()]
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         return ()  # the roles keep their own

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 from msgspec.structs import replace
 from pydantic import (
@@ -31,7 +31,9 @@ from pydantic_core.core_schema import CoreSchema, no_info_after_validator_functi
 from splitbrain.harness.campaign.performance_thresholds import parse_threshold
 from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts_option import EXAMPLE
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.options import (
     MAX_SECONDS,
     MIXED_RATES,
@@ -41,6 +43,7 @@ from splitbrain.harness.options import (
     join_alternatives,
     parse_number_or_word,
 )
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
 
 NONE = "none"
@@ -173,6 +176,16 @@ _Axes: Any = create_model("_Axes", __base__=_StrictModel, **_AXIS_FIELDS)
 
 class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIONS`
     """The axes in the table of options. Every combination of their values is a cell."""
+
+    @model_validator(mode="after")
+    def _reject_unknown_faults(self) -> Self:
+        """Check the names of faults here, unless an adapter may define them. Those are checked once it is loaded."""
+        for text in self.nemesis if all(system in SYSTEMS for system in self.system) else ():
+            try:
+                parse_nemesis(text, 1.0)
+            except UsageError as error:
+                raise ValueError(str(error).replace("--nemesis ", "nemesis ")) from None
+        return self
 
 
 _SEED_SETTINGS = {"count": "integer", "range": "string", "fresh": "integer"}

@@ -21,7 +21,10 @@ from splitbrain.harness.systems.client import is_answer
 
 _NS_PER_S = 1e9
 _ANSWER_MARGIN_NS = 2_000_000_000
-"""A reply within this time of a fault shows that the cluster was serving clients. It is about one election."""
+"""A reply within this time of a fault shows that the cluster was serving clients. It is about one election.
+
+If a typical operation is slower than that, the margin is the time of a slow operation instead.
+"""
 _SLOW_FACTOR = 2.0
 """An operation is slow if it took this many times as long as the median of the run."""
 
@@ -135,8 +138,9 @@ class ClientImpact:
 
     def has_answer_around(self, begin_ns: int, end_ns: int | None) -> bool:
         """Return whether a client got an answer in that period, or shortly before or after it."""
-        first = bisect_left(self._answers, begin_ns - _ANSWER_MARGIN_NS)
-        return first < len(self._answers) and (end_ns is None or self._answers[first] <= end_ns + _ANSWER_MARGIN_NS)
+        margin_ns = max(_ANSWER_MARGIN_NS, self._slow_ns)
+        first = bisect_left(self._answers, begin_ns - margin_ns)
+        return first < len(self._answers) and (end_ns is None or self._answers[first] <= end_ns + margin_ns)
 
     def count_outcomes(self, begin_ns: int, end_ns: int) -> dict[str, int]:
         """Count the operations that overlap the period, by outcome, and how many of them were slow."""

@@ -6,10 +6,11 @@ If not, the verdict is `unknown`, never valid.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from splitbrain.checkers.history import Event, Key, Process
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.nemesis.record import describe_missed_processes, unproved_nodes
 from splitbrain.harness.run.check_result import Check
@@ -81,17 +82,25 @@ def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int
     return len(answered) // 2, pairs
 
 
-def check_nemesis(names: Sequence[str], faults: Sequence[FaultRow], named: Collection[str]) -> Check:
+def check_nemesis(
+    names: Sequence[str],
+    faults: Sequence[FaultRow],
+    named: Collection[str],
+    patterns: Mapping[str, object] | None = None,
+) -> Check:
     """Check that each kind of fault occurred, and that there is evidence for every injected fault.
 
     Otherwise the run is inconclusive, and the verdict is unknown. A fault does not count if no operation was answered
     around it. The run is also inconclusive if no fault counts at all, or none of a kind that the user `named`. Other
-    kinds are exempt, because under `all` one fault may well fall into the outage caused by another.
+    kinds are exempt, because under `all` one fault may well fall into the outage caused by another. `patterns` has
+    the regular expression of each fault that log lines trigger.
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
         advice = _NO_TRIGGER_HINT if "events" in missing else ""
-        return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place", advice)
+        unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
+        causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
+        return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place{causes}", advice)
     if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))
     if not names:

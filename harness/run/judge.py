@@ -10,6 +10,7 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
@@ -80,6 +81,7 @@ def judge(
     faults = fault_rows(events)
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
+    patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
     exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
     cluster_checks = _check_cluster(test, findings, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
@@ -88,7 +90,7 @@ def judge(
         "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
         **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         **cluster_checks,
-        "nemesis": check_nemesis(names, faults, named) if names or not test.nemesis else _ALL_SKIPPED,
+        "nemesis": check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED,
         "stats": check_stats(test, events, findings.blocking),
     }
     if any(map(findings.exit_policy.is_fatal_signal, exits)):

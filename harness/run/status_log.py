@@ -65,7 +65,7 @@ async def _take_sample(cluster: Cluster, node: Node, is_reachable: bool) -> Stat
     if status is None:
         return replace(sample, state="silent")
     # An adapter may give any value for a term, such as None.
-    return replace(sample, state="up", leads=bool(status.leads), term=status.term if type(status.term) is int else 0)
+    return replace(sample, state="up", leads=status.leads, term=status.term if isinstance(status.term, int) else 0)
 
 
 def _append(path: Path, sample: StatusSample) -> None:

@@ -35,7 +35,7 @@ class Check:
 
     def __init_subclass__(cls) -> None:
         if "name" not in vars(cls):
-            cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
+            cls.name = format_default_name(cls)
 
     def check(
         self, history: History, logs: Mapping[str, str], nodes: Sequence[NodeLocation]
@@ -47,6 +47,11 @@ class Check:
         the node's name. If the cluster has not recovered, using `nodes` ends the check with an unknown verdict.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
+
+
+def format_default_name(cls: type) -> str:
+    """Return the name of a custom check or fault that sets none: `replicas-agree` for the class `ReplicasAgree`."""
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
 
 
 def list_checks(system: object) -> list[Check | type[Check]]:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.systems.custom_check import format_default_name
 
 if TYPE_CHECKING:
     from splitbrain.harness.environments.node_location import NodeLocation
@@ -28,7 +29,7 @@ class Fault:
     """
 
     name: str
-    """The name in `--nemesis` and in the history. Defaults to the class name in lower case."""
+    """The name in `--nemesis` and in the history. Defaults to the class name: `flush-cache` for `FlushCache`."""
     timeout_s: float = 30.0
     """How long one call of `start` or `stop` may take."""
     system: System
@@ -37,7 +38,7 @@ class Fault:
     def __init_subclass__(cls) -> None:
         """Default `name` to the class name."""
         if "name" not in vars(cls):
-            cls.name = cls.__name__.lower().lstrip("_")
+            cls.name = format_default_name(cls)
 
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Inject the fault at `node`, one of `nodes`, and return evidence that it took effect, such as a response.

@@ -143,7 +143,10 @@ def test_custom_faults_and_checks_are_recorded_shown_and_replayed(where, request
         ("returns-none", "`start` returned None"),
         ("returns-false", "`start` returned False"),
         ("stuck", "stuck was not healed: n1: `stop` raised OSError: the valve is stuck"),
-        ("kill:on=never logged", "no kill took place"),
+        (
+            "kill:on=never logged",
+            "no kill took place; no node that could be targeted logged a line that matches `never",
+        ),
     ],
 )
 def test_a_fault_that_did_not_work_makes_the_run_inconclusive(local, tmp_path, fault, reason):
@@ -212,3 +215,8 @@ def test_a_campaign_counts_custom_faults_and_all_includes_them(local, tmp_path):
     )
     assert faults[0] == {"failpoint", "restart"}
     assert faults[1] > {"failpoint", "run-command", "kill", "pause"}
+
+
+def test_a_role_that_no_node_has_is_refused(local, tmp_path):
+    done = splitbrain(*run_words(tmp_path, "kill:role=router", "--env", "local", "--nodes", 1))
+    assert (done.returncode, "kill:role=router: no node has this role" in done.stderr) == (254, True)

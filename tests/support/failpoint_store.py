@@ -7,7 +7,7 @@ import json
 import os
 from urllib.request import Request, urlopen
 
-from splitbrain import Check, Fault, System
+from splitbrain import Check, Fault, NodeStatus, System
 
 SERVER = """
 import json, os, sys, threading
@@ -97,6 +97,10 @@ class FailpointsOff(Check):
         return self.system.tuning["check"] == "pass" or "told to fail"
 
 
+class Int64(int):
+    """Database drivers return such subclasses."""
+
+
 class Client:
     def __init__(self, node):
         self.node = node
@@ -116,6 +120,10 @@ class FailpointStore(System):
 
     def command(self, node, nodes):
         return [node.python, "-c", SERVER, str(node.port)]
+
+    def status(self, node, nodes):
+        post(node, "/admin", "failpoint")
+        return NodeStatus(term=Int64(1))
 
     def client(self, node, nodes):
         return Client(nodes[0])

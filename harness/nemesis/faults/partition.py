@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Set
 from functools import partial
+from itertools import permutations
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
@@ -113,9 +114,11 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         return cut
 
     def _choose_grudge(self, view: ClusterView, random: Random) -> Grudge:
-        """Return a grudge of this shape, if possible one that cuts a link which was seen in use.
+        """Return a grudge of this shape. If traffic was measured, choose one that is likely to drop a packet.
 
-        For `_LEADER_LINK_SHAPES`, raises `NoTargetError` if traffic was measured and no such grudge is found.
+        That is one that cuts a link which was seen in use or, failing that, a link between two nodes that answer: a
+        node may take minutes to boot, and is silent until then. `_LEADER_LINK_SHAPES` need a link in use, and raise
+        `NoTargetError` otherwise.
         """
         if self.shape == SOURCE:
             return complete_grudge(split_one(view.nodes, view.source))
@@ -123,9 +126,14 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         if view.active_links is None:
             return random_grudge()
         used = {link for link in view.active_links if {*link} <= {*view.running}}
-        for _ in range(_MAX_ATTEMPTS if used else 0):
-            if Partition.from_grudge(grudge := random_grudge()).cut_links & used:
-                return grudge
+        if (grudge := _find_grudge_that_cuts(used, random_grudge)) is not None:
+            return grudge
         if self.shape in _LEADER_LINK_SHAPES:
             raise NoTargetError(f"{self.shape} would separate no two nodes that were seen to talk")
-        return random_grudge()
+        return _find_grudge_that_cuts(set(permutations(view.now.statuses, 2)), random_grudge) or random_grudge()
+
+
+def _find_grudge_that_cuts(links: Set[Pair], random_grudge: Callable[[], Grudge]) -> Grudge | None:
+    """Return a random grudge that cuts one of these links, or None if none was found."""
+    grudges = (random_grudge() for _ in range(_MAX_ATTEMPTS if links else 0))
+    return next((grudge for grudge in grudges if Partition.from_grudge(grudge).cut_links & links), None)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from random import Random
 
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
@@ -33,6 +34,13 @@ class ProcessInjection(Injection, frozen=True, omit_defaults=True):
         if self.role is None:
             return observed
         return replace(observed, before=_narrow(observed.before, self.role), now=_narrow(observed.now, self.role))
+
+
+def require_known_role(fault: str, request: Mapping[str, object], roles: Collection[str]) -> None:
+    """Raise `UsageError` if the request names a role that no node has."""
+    if (role := request.get("role")) is not None and role not in roles:
+        hint = f"choose from {', '.join(roles)}" if roles else "the adapter has no `role_commands`"
+        raise UsageError(f"--nemesis {fault}:role={short(str(role))}: no node has this role; {hint}")
 
 
 def choose_role_nodes(target: str, role: str | None, view: ClusterView, random: Random) -> tuple[Node, ...]:

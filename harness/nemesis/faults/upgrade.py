@@ -10,7 +10,7 @@ from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, NoTargetLeftError, choose_nodes
 
 
 class Upgraded(Injection, frozen=True):
@@ -55,7 +55,7 @@ class UpgradeFault(NodeFault, frozen=True, kw_only=True):
     def resolve(self, view: ClusterView, random: Random) -> Upgraded:
         upgraded = [node for node in view.nodes if view.now.nodes[node].is_upgraded]
         if len(upgraded) == len(view.nodes):
-            raise NoTargetError("all nodes have been upgraded")
+            raise NoTargetLeftError("all nodes have been upgraded")
         if silent := [node for node in upgraded if node not in view.now.statuses]:
             raise NoTargetError(f"upgraded, but not ready: {', '.join(silent)}")
         return Upgraded(choose_nodes(self.target, view.without(upgraded), random)[:1])

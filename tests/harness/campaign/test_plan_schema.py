@@ -58,7 +58,7 @@ def test_three_mistakes_are_all_named_with_their_paths_and_what_is_allowed(tmp_p
         ("seeds.count = 1\nbudget.runs = 0", ["budget.runs", "greater than 0"]),
         ("seeds.count = 1\njobs = 0", ["jobs", "greater than 0"]),
         ("seeds.count = 1\nwhatever = 1", ["whatever", "axes", "seeds", "gate"]),
-        ("seeds.count = 1\naxes.nemesis = 'gremlins'", ["axes.nemesis[0]", "gremlins", "partition"]),
+        ("seeds.count = 1\naxes.nemesis = 'gremlins'", ["axes", "nemesis gremlins", "partition"]),
         ("seeds.count = 1\naxes.mutant = 'Z9'", ["axes.mutant[0]", "Z9", "none", "Q1"]),
         ("seeds.count = 1\naxes.concurrency = 'n2'", ["axes.concurrency[0]", "n2", "2n"]),
         ("seeds.count = 1\naxes.workload = 'chess'", ["axes.workload[0]", "chess", "register"]),
@@ -87,10 +87,10 @@ def test_a_mistake_is_one_line_that_says_what_would_be_right(tmp_path, text, wor
 
 def test_one_mistake_is_named_once_and_in_the_words_of_a_plan(tmp_path):
     assert mistakes("seeds.count = 1\nkeep.valid = 'some'", tmp_path).count("keep.valid") == 1
-    text = "seeds.count = 1\naxes.nemesis = 'gremlins,kill:later,pause:x=1'"
+    text = "seeds.count = 1\naxes.nemesis = 'kill:later,pause:x=1'"
     message = mistakes(text, tmp_path)
     assert "--nemesis" not in message
-    assert all(word in message for word in ("gremlins", "kill:later: unknown option", "pause:x=1: unknown parameter"))
+    assert all(word in message for word in ("kill:later: unknown option", "pause:x=1: unknown parameter"))
 
 
 def test_the_most_runs_that_there_can_be(tmp_path):

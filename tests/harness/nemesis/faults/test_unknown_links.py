@@ -8,6 +8,7 @@ import subprocess
 from random import Random
 from urllib.request import urlopen
 
+import msgspec
 import pytest
 
 from splitbrain import System
@@ -175,3 +176,11 @@ def test_single_links_are_not_cut_while_nobody_talks(shape):
     with pytest.raises(NoTargetError, match="seen to talk"):
         injection(PartitionFault, view=view, shape=shape)
     assert injection(PartitionFault, view=view, shape="one").cut_links
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_without_traffic_a_partition_separates_nodes_that_answer(seed):
+    now = calm(leader=None)
+    booting = msgspec.structs.replace(now, statuses={node: now.statuses[node] for node in ("n1", "n3")})
+    view = ClusterView(FIVE, booting, active_links=frozenset())
+    assert ("n1", "n3") in injection(PartitionFault, seed, view, shape="one").cut_links
