@@ -102,6 +102,20 @@ class ProcessSample(NamedTuple):
 NO_ROLE = ""
 """Stands for the role of the only command of a node without roles."""
 
+CRASH_SIGNALS: Mapping[int, str] = {
+    132: "SIGILL",
+    133: "SIGTRAP",
+    134: "SIGABRT",
+    135: "SIGBUS",
+    136: "SIGFPE",
+    139: "SIGSEGV",
+    159: "SIGSYS",
+}
+"""The signals that a program gets for its own bugs, by the exit status that a shell or a container engine reports.
+
+That is 128 plus the signal's number on Linux, where all nodes run.
+"""
+
 MAX_LAST_LINES = 40
 """Enough for a message and the stack trace that follows it."""
 

@@ -14,7 +14,7 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from .measurement_types import ProcessExit
+from .measurement_types import CRASH_SIGNALS, ProcessExit
 from .pid_file_process import Process
 from .procfs import ProcessState, descendants, read_process_state
 
@@ -48,6 +48,7 @@ class NodeProcess(Process):
     def __init__(self, pid_file: Path) -> None:
         super().__init__(pid_file)
         self._intended_exits_file = pid_file.with_name("ends.agent")
+        self._terminated_file = pid_file.with_name("ends.terminated")
         self.listener_pids: set[int] = set()
         """The processes that were seen listening on the node's port, and that the agent has not terminated."""
 
@@ -60,8 +61,14 @@ class NodeProcess(Process):
         return super().stop(deadline_s)
 
     def terminate(self) -> None:
-        """Ask the processes to exit, even if they are stopped, without waiting for them."""
+        """Ask the processes to exit, even if they are stopped, without waiting for them.
+
+        They run their own code to shut down, so a crash in it still counts as an unexpected exit.
+        """
         self.record_intended_exit()
+        if (state := self.state()) is not None:
+            with self._terminated_file.open("a", encoding="ascii") as file:
+                file.write(f"{state.pid}\n")
         self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
 
@@ -81,7 +88,13 @@ class NodeProcess(Process):
     def unexpected_exits(self) -> list[ProcessExit]:
         """Return the known exits of the process that no agent caused."""
         intended = set(map(int, read_lines(self._intended_exits_file)))
-        return [decode_exit_status(pid, status) for pid, status in self._exit_statuses() if pid not in intended]
+        terminated = set(map(int, read_lines(self._terminated_file)))
+        exits = [decode_exit_status(pid, status) for pid, status in self._exit_statuses()]
+        return [
+            ending
+            for ending in exits
+            if ending.pid not in intended or (ending.pid in terminated and ending.code in CRASH_SIGNALS)
+        ]
 
     def has_exited_unexpectedly(self) -> bool:
         """Return whether the process has exited without an agent causing it."""

@@ -34,8 +34,10 @@ MAX_LINE_BYTES = 1 << 16
 """Patterns are matched against this much of a line."""
 MAX_GAP_BYTES = 1 << 17
 """The most that replaces the middle of a log: the lines that are kept from it, and the marker."""
-_GAP_MARKER = b"[splitbrain: the middle of this log was removed; it continues at byte %d]\n"
-_GAP_PATTERN = rb"\[splitbrain: the middle of this log was removed; it continues at byte (\d{1,18})\]\n"
+_GAP_MARKER = b"[splitbrain: the middle of this log was removed; it continues at byte %d]\n..."
+"""The dots, here and before the gap, keep the parts of lines that were cut from matching `^` or `$`."""
+_GAP_LINE = r"\[splitbrain: the middle of this log was removed; it continues at byte (\d{1,18})\]"
+_GAP_PATTERN = _GAP_LINE.encode() + rb"\n\.\.\."
 _LOG_PERIOD_S = 0.1
 
 KEPT_PATTERNS_FILE = "kept-patterns.json"
@@ -61,6 +63,11 @@ def find_gap(after_head: bytes) -> tuple[int, int]:
     return (0, 0) if marker is None else (HEAD_BYTES + marker.end(), int(marker[1]) - HEAD_BYTES - marker.end())
 
 
+def is_gap_marker(line: str) -> bool:
+    """Return whether the line is our own, which no pattern is meant for."""
+    return re.fullmatch(_GAP_LINE, line) is not None
+
+
 def _build_gap(descriptor: int, size: int, patterns: Sequence[str]) -> bytes:
     """Return what replaces the middle of a log: the first line in it that matches each pattern, and the marker."""
     _, removed = find_gap(os.pread(descriptor, MAX_GAP_BYTES, HEAD_BYTES))
@@ -69,11 +76,12 @@ def _build_gap(descriptor: int, size: int, patterns: Sequence[str]) -> bytes:
     middle_size = size - _TAIL_BYTES - HEAD_BYTES + 2 * MAX_LINE_BYTES if patterns else 0
     for line in os.pread(descriptor, middle_size, HEAD_BYTES - MAX_LINE_BYTES).split(b"\n")[1:-1]:
         text = line[:MAX_LINE_BYTES].decode(errors="replace").rstrip("\r")
-        if len(remaining := [pattern for pattern in unmatched if not pattern.search(text)]) < len(unmatched):
+        remaining = [pattern for pattern in unmatched if not pattern.search(text)]
+        if len(remaining) < len(unmatched) and not is_gap_marker(text):
             unmatched = remaining
             kept.append(line[:MAX_LINE_BYTES])
     marker = _GAP_MARKER % (size - _TAIL_BYTES + removed)
-    return b"\n".join([b"", *kept])[: MAX_GAP_BYTES - len(marker) - 1] + b"\n" + marker
+    return b"\n".join([b"...", *kept])[: MAX_GAP_BYTES - len(marker) - 1] + b"\n" + marker
 
 
 def _read_kept_patterns(log: str | os.PathLike[str]) -> list[str]:

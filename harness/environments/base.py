@@ -211,8 +211,8 @@ class CustomFaultActions(Protocol):
     """The custom faults of the system's adapter, by name."""
 
     @property
-    def affected_nodes(self) -> Sequence[Node]:
-        """The nodes at which a fault was started and has not been stopped yet."""
+    def is_any_active(self) -> bool:
+        """Whether a fault was started at some node, and has not been stopped there yet."""
 
     async def start(self, name: str, node: Node) -> object:
         """Start the fault at the node, and return its evidence as JSON. Raises `EnvironmentFailure` if it has none."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from inspect import iscoroutine, isgenerator
 
@@ -17,19 +17,18 @@ from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client_threads_and_loops import in_client_thread
 from splitbrain.harness.systems.custom_fault import Fault, create_custom_faults
 
-_RETRY_S = 0.25
+_RETRY_S = 0.5
 _POLL_S = 0.02
-_MAX_FAILURES_WHILE_READY = 3
-"""How often `stop` may fail at a node that reports its status, before it counts as broken."""
 _MAX_EVIDENCE_BYTES = 2000
 _MAX_EVIDENCE_BRACKETS = 50
 """Results that are nested too deeply could not be read back from the store."""
 
 
 class _Pending(msgspec.Struct):
-    """A fault that must still be stopped at one node. `error` is that of the last call of `stop`."""
+    """A fault that must still be stopped at one node. `error` says why that has not succeeded yet."""
 
     is_starting: bool = True
+    """Whether the thread of `start` is still running, even after its timeout. It could undo the work of `stop`."""
     is_stopping: bool = False
     error: str | None = None
 
@@ -43,7 +42,6 @@ class CustomFaultCalls:
 
     def __init__(self, environment: Environment, system: System) -> None:
         self._environment = environment
-        self._system = system
         self._faults = create_custom_faults(system)
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._deadline_ns: int | None = None
@@ -54,10 +52,7 @@ class CustomFaultCalls:
         if self._deadline_ns is not None:
             raise EnvironmentFailure("the run is over")
         pending = self._pending[name, node] = _Pending()
-        try:
-            result = await self._call(fault, "start", node)
-        finally:
-            pending.is_starting = False
+        result = await self._call(fault, "start", node, on_return=lambda: setattr(pending, "is_starting", False))
         if result is None or result is False:
             raise EnvironmentFailure(f"{node}: `start` returned {result}, not evidence that the fault took effect")
         return _convert_to_json(result)
@@ -84,30 +79,32 @@ class CustomFaultCalls:
         return {name: str(pending.error) for (name, _), pending in self._pending.items()}
 
     @property
-    def affected_nodes(self) -> Sequence[Node]:
-        return sorted({node for _, node in self._pending})
+    def is_any_active(self) -> bool:
+        return bool(self._pending)
 
     async def _stop_with_retries(self, fault: Fault, node: Node, pending: _Pending) -> None:
-        """Call `stop` until it succeeds, it keeps failing although the node is ready, or the deadline has passed."""
-        environment, failures = self._environment, 0
-        while pending.is_starting:
-            await environment.sleep(_POLL_S)
-        while failures < _MAX_FAILURES_WHILE_READY:
-            try:
-                await self._call(fault, "stop", node)
-            except EnvironmentFailure as failure:
-                pending.error = str(failure)
-            else:
-                del self._pending[fault.name, node]
-                break
-            if self._deadline_ns is not None and environment.now_ns() >= self._deadline_ns:
-                break
-            is_ready = await self._system.ask_status(environment, node, self._system.status_timeout_s) is not None
-            failures = failures + 1 if is_ready else 0
-            await environment.sleep(_RETRY_S)
-        pending.is_stopping = False
+        """Call `stop` until it succeeds or the deadline has passed. Any other fault may be why it fails until then."""
+        environment = self._environment
+        try:
+            while True:
+                try:
+                    if pending.is_starting:
+                        raise EnvironmentFailure(f"{node}: `start` is still running, so `stop` was not called")
+                    await self._call(fault, "stop", node)
+                except EnvironmentFailure as failure:
+                    pending.error = str(failure)
+                else:
+                    del self._pending[fault.name, node]
+                    return
+                if self._deadline_ns is not None and environment.now_ns() >= self._deadline_ns:
+                    return
+                await environment.sleep(_RETRY_S)
+        finally:
+            pending.is_stopping = False
 
-    async def _call(self, fault: Fault, method: str, node: Node) -> object:
+    async def _call(
+        self, fault: Fault, method: str, node: Node, on_return: Callable[[], None] = lambda: None
+    ) -> object:
         """Return the result of a method of the fault. Raises `EnvironmentFailure` if it raises or takes too long."""
         locations = {name: self._environment.location(name) for name in self._environment.nodes}
         call: Callable[..., object] = getattr(fault, method)
@@ -121,6 +118,8 @@ class CustomFaultCalls:
             except BaseException as error:
                 description = f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(fault))}"
                 raise EnvironmentFailure(f"{node}: `{method}` raised {description}") from error
+            finally:
+                on_return()
 
         try:
             return await in_client_thread(run, fault.timeout_s)

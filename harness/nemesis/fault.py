@@ -116,6 +116,11 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         return next((choice for choice in ("target", "shape") if choice in cls.choices), None)
 
     @classmethod
+    def find_target(cls, request: Mapping[str, object]) -> object:
+        """Return the target or the shape in a request, or None if it has none."""
+        return request.get(cls.aim() or "")
+
+    @classmethod
     def find_trigger_problem(cls, pattern: object) -> str | None:
         """Return why log lines that match this pattern cannot trigger the fault, or None if they can."""
         if cls.is_triggered:

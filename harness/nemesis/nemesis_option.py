@@ -148,7 +148,7 @@ def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | 
         if key in options:
             raise ValueError(f"duplicate {key}")
         options[key] = value
-    if options.get(fault.aim() or "") == SOURCE and ON not in options:
+    if fault.find_target(options) == SOURCE and ON not in options:
         raise ValueError(f"{SOURCE} is the node that logged a line, so it needs {ON}=PATTERN")
     if implied := _implied_kind(fault, options):
         options.setdefault("kind", implied)

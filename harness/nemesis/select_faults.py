@@ -85,8 +85,8 @@ def select_possible_faults(
         if lacking and spec.named and (not kinds or "kind" in spec.given):
             (reason, *_) = lacking.values()
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
-        if not has_leader and (words := LEADER_OPTIONS.intersection(map(str, spec.given.values()))):
-            raise UsageError(f"--nemesis {format_spec(spec)}: not possible: the system reports no {min(words)}")
+        if not has_leader and (target := fault_type(spec.name).find_target(spec.given)) in LEADER_OPTIONS:
+            raise UsageError(f"--nemesis {format_spec(spec)}: not possible: the system reports no {target}")
         skipped |= {_format_label(spec.name, kind): reason for kind, reason in lacking.items()}
         if kinds:
             # With `all`, each fault is injected less often, or the cluster would never make progress.

@@ -11,6 +11,7 @@ from contextlib import closing
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.faults.trace_triggered import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
@@ -135,7 +136,7 @@ class TriggerScheduler:
                 until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
                 trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
                 begin_ns = self._environment.now_ns()
-                if trigger is not None and SOURCE in window.asked.values():
+                if trigger is not None and fault_type(window.fault).find_target(window.asked) == SOURCE:
                     resolved = None  # this time, another node may have logged the line
             elif resolved is None:
                 until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)

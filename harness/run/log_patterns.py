@@ -37,6 +37,8 @@ def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> Fetche
 
 def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None) -> Check:
     """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown."""
+    from splitbrain.harness.agent.node_supervisor import is_gap_marker  # simulated runs need none of its imports
+
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
     expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
@@ -46,7 +48,7 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None) -> Che
         try:
             for number, line in _read_lines(logs.run / name, size) if size else ():
                 for expression in expressions:
-                    if (match := expression.search(line)) is not None:
+                    if (match := expression.search(line)) is not None and not is_gap_marker(line):
                         quoted = quotes.setdefault(expression.pattern, [])
                         if len(quoted) < _MAX_QUOTED_LINES:
                             quoted.append(f"{name}:{number}: {_quote(line, match.start())}")

@@ -7,12 +7,11 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import ProcessExit
+from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS, ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults_from_history import RecordedFault
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.declared_failures import CRASH_SIGNALS
 
 _POLL_S = 1.0
 _SURVIVABLE_DISK_FAULTS = ("slow", "lose", "torn")

@@ -12,6 +12,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
+from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.refuse_untrusted_options import with_code
@@ -77,7 +79,7 @@ def read_original(
     operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
     if recorded.environment != SimEnvironment.name:
-        windows = smaller_variants.clear_targets(filter(_can_be_simulated, artefact.schedule))
+        windows = smaller_variants.clear_targets(map(_drop_log_trigger, filter(_can_be_simulated, artefact.schedule)))
         return Original(target, size, smaller_variants.with_faults(test, windows), at_ns, ())
     prefix = []
     if (
@@ -113,3 +115,10 @@ def _to_simulated_test(artefact: Artefact) -> Test:
 
 def _can_be_simulated(window: FaultWindow) -> bool:
     return fault_type(window.fault).capabilities()[str(window.asked.get("kind", ""))] in SimEnvironment.capabilities
+
+
+def _drop_log_trigger(window: FaultWindow) -> FaultWindow:
+    """Return the fault at its recorded time. Simulated nodes write no logs, so a random node replaces the source."""
+    asked = {key: value for key, value in window.asked.items() if key != ON}
+    fault = fault_type(window.fault)
+    return replace(window, asked={**asked, str(fault.aim()): "one"} if fault.find_target(asked) == SOURCE else asked)

@@ -3,26 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Sequence
+from pathlib import PurePosixPath
 
+from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
-
-CRASH_SIGNALS: Final = {
-    132: "SIGILL",
-    133: "SIGTRAP",
-    134: "SIGABRT",
-    135: "SIGBUS",
-    136: "SIGFPE",
-    139: "SIGSEGV",
-    159: "SIGSYS",
-}
-"""The signals that a program gets for its own bugs, by the exit status that a shell or a container engine reports.
-
-That is 128 plus the signal's number on Linux, where all nodes run.
-"""
 
 _MAX_EXIT_STATUS = 255
 
@@ -55,11 +42,16 @@ def validate_expected_exits(system: str, exits: object) -> None:
             raise UsageError(f"{where}: {short(repr(entry))} must be an exit status or one of {names}")
 
 
-def validate_log_patterns(system: str, patterns: object) -> None:
-    """Raise `UsageError` unless `patterns` is a list of regular expressions, none of which matches an empty line."""
+def validate_log_patterns(system: str, patterns: object, logs: Sequence[str]) -> None:
+    """Raise `UsageError` unless `patterns` is a list of regular expressions, none of which matches an empty line.
+
+    With patterns, the `logs` must have different base names, or only one of them would be fetched and searched.
+    """
     where = f"--system {system}: fatal_log_patterns"
     if isinstance(patterns, str) or not isinstance(patterns, Collection):
         raise UsageError(f'{where} must be a list such as ["panic"], not {short(repr(patterns))}')
+    if patterns and len({PurePosixPath(log).name for log in logs}) < len(set(logs)):
+        raise UsageError(f"--system {system}: two of its `logs` have the same file name; rename one")
     for pattern in patterns:
         if not isinstance(pattern, str):
             raise UsageError(f"{where}: {short(repr(pattern))} must be a string; write flags inline, as in (?i)panic")

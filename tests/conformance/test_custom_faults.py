@@ -143,6 +143,7 @@ def test_custom_faults_and_checks_are_recorded_shown_and_replayed(where, request
         ("returns-none", "`start` returned None"),
         ("returns-false", "`start` returned False"),
         ("stuck", "stuck was not healed: n1: `stop` raised OSError: the valve is stuck"),
+        ("hanging", "hanging was not healed: n1: `start` is still running"),
         (
             "kill:on=never logged",
             "no kill took place; no node that could be targeted logged a line that matches `never",
@@ -220,3 +221,22 @@ def test_a_campaign_counts_custom_faults_and_all_includes_them(local, tmp_path):
 def test_a_role_that_no_node_has_is_refused(local, tmp_path):
     done = splitbrain(*run_words(tmp_path, "kill:role=router", "--env", "local", "--nodes", 1))
     assert (done.returncode, "kill:role=router: no node has this role" in done.stderr) == (254, True)
+
+
+def test_a_node_that_exits_as_the_adapter_expects_is_started_again(local, tmp_path):
+    system = ADAPTER.replace("FailpointStore", "AbortsByDesign")
+    done = splitbrain(*run_words(tmp_path, "abort:one:interval=60", *local, system=system))
+    assert done.returncode == 0, done.stdout
+    assert [row["signal"] for row in read_results(tmp_path / "latest")["exits"]] == ["SIGABRT"]
+
+
+def test_a_crash_while_shutting_down_for_an_upgrade_is_a_failure(local, tmp_path):
+    system = ADAPTER.replace("FailpointStore", "CrashesOnShutdown")
+    done = splitbrain(*run_words(tmp_path, "upgrade", "--env", "local", "--nodes", 1, system=system))
+    assert (done.returncode, "n1 crashed with SIGSEGV" in read_results(tmp_path / "latest")["reason"]) == (1, True)
+
+
+def test_custom_faults_end_before_a_lasting_fault_begins(local, tmp_path):
+    splitbrain(*run_words(tmp_path, "failpoint:all:interval=60,pause:one:lasting", *local, "--recovery-timeout", 3))
+    failpoint, pause = read_results(tmp_path / "latest")["faults"]
+    assert failpoint["end"] < pause["begin"]

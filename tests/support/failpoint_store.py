@@ -5,6 +5,7 @@ Each call of a fault's method is appended to the file that the variable FAILPOIN
 
 import json
 import os
+import threading
 from urllib.request import Request, urlopen
 
 from splitbrain import Check, Fault, NodeStatus, System
@@ -86,6 +87,18 @@ class Stuck(Fault):
         raise OSError("the valve is stuck")
 
 
+class Hanging(Fault):
+    timeout_s = 0.1
+
+    def start(self, node, nodes):
+        threading.Event().wait()
+
+
+class Abort(Fault):
+    def start(self, node, nodes):
+        return node.run("kill -ABRT $(cut -d' ' -f1 node.pid)")
+
+
 class FailpointsOff(Check):
     name = "failpoints-off"
 
@@ -135,4 +148,20 @@ class BrokenFaults(FailpointStore):
         Returning("returns-none", lambda: None),
         Returning("returns-false", lambda: False),
         Stuck,
+        Hanging,
     )
+    recovery_timeout_s = 5
+
+
+class AbortsByDesign(FailpointStore):
+    faults = (Abort,)
+    expected_exits = ("SIGABRT",)
+
+
+class CrashesOnShutdown(FailpointStore):
+    def command(self, node, nodes):
+        crash = "import os, signal; signal.signal(15, lambda *_: os.kill(os.getpid(), signal.SIGSEGV))"
+        return [node.python, "-c", crash + SERVER, str(node.port)]
+
+    def upgrade_command(self, node, nodes):
+        return super().command(node, nodes)

@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 from splitbrain.harness.environments import adapter_commands
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control, run_resources
@@ -103,7 +104,15 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         if node in self._upgraded:
             return None
         await self.unexpected_exits(node)  # the old containers are not looked at again
+        running = await self._inspect_running(node)
         await self.stop(node)
+        for role, state in (await self._call_roles("look at", node, container_control.inspect_state)).items():
+            if (
+                self._current[node][role] in running
+                and state.exit_code is not None
+                and state.exit_code in CRASH_SIGNALS
+            ):
+                await self._record_exit(node, role, state.exit_code)  # it crashed while shutting down
         self._upgraded.add(node)
         await self._create_role_containers(node)
         await self._stream_logs(node)

@@ -201,10 +201,14 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             state = await self._call_container(f"look at {node}", name, container_control.inspect_state)
             if state.exit_code is not None and not was_stopped and name not in self._known_stopped:
                 self._known_stopped.add(name)
-                lines = tuple(await self._read_last_lines(node, [name], MAX_LAST_LINES))
-                ending = decode_exit_status(0, state.exit_code)._replace(last_lines=lines, role=role or None)
-                self._exits.setdefault(node, []).append(ending)
+                await self._record_exit(node, role, state.exit_code)
         return self._exits.get(node, ())
+
+    async def _record_exit(self, node: Node, role: str, status: int) -> None:
+        """Record an exit of the role's container as unexpected, with its last lines."""
+        lines = tuple(await self._read_last_lines(node, [self._role_containers(node)[role]], MAX_LAST_LINES))
+        ending = decode_exit_status(0, status)._replace(last_lines=lines, role=role or None)
+        self._exits.setdefault(node, []).append(ending)
 
     async def last_log_line(self, node: Node) -> str | None:
         return next(iter(await self.last_log_lines(node, 1)), None)

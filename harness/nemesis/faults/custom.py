@@ -5,9 +5,9 @@ The nemesis knows only their names. So a stored run can be read without the adap
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
@@ -77,14 +77,20 @@ def custom_fault_type(fault_name: str) -> type[CustomFault]:
 async def stop_abandoned_faults(environment: Environment) -> None:
     """Stop the custom faults of a run that ends early, and report those that cannot be stopped.
 
-    Removing the nodes undoes built-in faults, but a custom fault may outlive the run. Its `stop` probably needs to
-    reach the node, so the faults that would prevent that are undone first.
+    Removing the nodes undoes built-in faults, but a custom fault may outlive the run. Its `stop` may need the node, or
+    a majority, so the faults that would prevent that are undone first.
     """
-    if Capability.CUSTOM not in environment.capabilities or not (nodes := environment.custom_faults.affected_nodes):
+    if Capability.CUSTOM not in environment.capabilities or not environment.custom_faults.is_any_active:
         return
-    with suppress(EnvironmentFailure):  # `stop` may work all the same
-        await environment.cut_clients(())
-        await environment.on_all(nodes, environment.resume)
-        await environment.on_all(nodes, environment.start)
+    repairs: list[Callable[[], Awaitable[object]]] = [
+        environment.heal,
+        partial(environment.cut_clients, ()),
+        partial(environment.shape, {}),
+        partial(environment.on_all, environment.nodes, environment.resume),
+        partial(environment.on_all, environment.nodes, environment.start),
+    ]
+    for repair in repairs:
+        with suppress(EnvironmentFailure):  # `stop` may work all the same
+            await repair()
     for name, error in (await environment.custom_faults.finish(_ABANDONED_STOP_S)).items():
         environment.say(f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}")

@@ -14,6 +14,7 @@ from splitbrain.harness.agent.node_supervisor import (
     read_log,
     shorten_log,
 )
+from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
 from splitbrain.harness.run.status_log import find_log_offset
 
 CHATTER = b"x" * 1023 + b"\n"
@@ -84,3 +85,13 @@ def test_a_log_that_appears_later_is_followed_from_its_beginning(log):
     assert (follower.wait(["ready"], 0), count_printed_bytes(log.path), read_last_lines(log.path)) == ({}, 0, [])
     log.write(b"ready\n")
     assert follower.wait(["ready"], 0) == {"ready": "ready"}
+
+
+def test_neither_the_marker_nor_a_cut_line_matches_a_fatal_pattern(log, tmp_path):
+    patterns = ["(?i)split.?brain", "^x+a$", "^ax+$"]
+    (tmp_path / KEPT_PATTERNS_FILE).write_text(json.dumps(patterns))
+    for _ in range(2):
+        log.write((b"a" + b"x" * 999 + b"a\n") * (MAX_LOG_BYTES // 1000))
+    assert count_printed_bytes(log.path) == log.printed
+    logs = measure_logs(tmp_path.parent, [tmp_path.name], ["node.log"])
+    assert check_log_patterns(patterns, logs).verdict == "valid"

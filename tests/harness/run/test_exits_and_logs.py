@@ -148,6 +148,6 @@ def test_a_crash_during_startup_is_invalid(tmp_path):
 
 
 @pytest.mark.slow
-def test_an_expected_abort_matters_only_through_recovery(tmp_path):
+def test_a_node_is_started_again_after_an_expected_abort(tmp_path):
     results = run_json(write_adapter(tmp_path, "expected_exits = ['SIGABRT']"), "--tuning", "end=SIGABRT")
-    assert [results["checks"][name]["verdict"] for name in ("exits", "recovery")] == ["valid", "invalid"]
+    assert [results["checks"][name]["verdict"] for name in ("exits", "recovery")] == ["valid", "valid"]

@@ -10,11 +10,14 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain import Fault, FaultWindow, System
+from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.custom_fault_calls import _convert_to_json
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nemesis.select_faults import select_possible_faults
 from splitbrain.harness.options import Options
+from splitbrain.harness.shrink.original_as_simulated_test import _drop_log_trigger
 from splitbrain.harness.test import define, validate_test, with_schedule
 from splitbrain.harness.untrusted_files import decode
 from support import SUPPORT
@@ -145,3 +148,13 @@ def test_any_result_of_start_can_be_stored_and_read_back(result, tmp_path):
     stored = msgspec.json.encode(_convert_to_json(result))
     assert len(stored) < 5000
     assert decode(tmp_path, stored, object)
+
+
+def test_a_pattern_or_a_role_is_not_mistaken_for_a_target():
+    specs = parse_nemesis("kill:on=leader,pause:role=leader", 1.0)
+    assert len(select_possible_faults(specs, set(Capability), "local", has_leader=False)[0]) == 2
+
+
+def test_a_log_trigger_becomes_a_plain_fault_for_the_simulator():
+    window = FaultWindow("partition", 1, 2, {"shape": "source", "on": "elected"})
+    assert _drop_log_trigger(window) == FaultWindow("partition", 1, 2, {"shape": "one"})
