@@ -27,6 +27,7 @@ from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
 from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test, define
 
 _EXCLUDED_OPTIONS = (
@@ -98,6 +99,8 @@ def _run_in_scratch_directory(
     system_class = SYSTEMS.find(test.system)
     adapter = system_class(tuning=system_class.parse_tuning(test.tuning))
     test = settle_timeouts(test, adapter)
+    for name, meant in _find_misspelled_names(system_class).items():
+        terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
         environment = choose_environment.create_environment(test, adapter, directory.path, terminal.say)
@@ -110,6 +113,17 @@ def _run_in_scratch_directory(
             raise
         has_failed = _choose_exit_code(findings) == exit_codes.INVALID
         return findings, _keep_logs(directory.path, logs) if has_failed else []
+
+
+def _find_misspelled_names(system: type[System]) -> dict[str, str]:
+    """Return the adapter's own attributes that resemble one of `System` which it leaves unset, each with that one."""
+    import difflib
+
+    unset = [name for name in dir(System) if name[0] != "_" and getattr(system, name) == getattr(System, name)]
+    matches = {
+        name: difflib.get_close_matches(name, unset, 1, 0.9) for name in dir(system) if not hasattr(System, name)
+    }
+    return {name: similar[0] for name, similar in matches.items() if similar and name[0] != "_"}
 
 
 def _keep_logs(scratch: Path, logs: Sequence[Path]) -> list[str]:

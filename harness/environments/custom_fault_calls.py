@@ -55,6 +55,8 @@ class CustomFaultCalls:
         result = await self._call(fault, "start", node, on_return=lambda: setattr(pending, "is_starting", False))
         if result is None or result is False:
             raise EnvironmentFailure(f"{node}: `start` returned {result}, not evidence that the fault took effect")
+        if isinstance(result, subprocess.CompletedProcess) and result.returncode:
+            raise EnvironmentFailure(f"{node}: `start` returned a command that failed: {_convert_to_json(result)}")
         return _convert_to_json(result)
 
     def stop(self, name: str, node: Node) -> None:

@@ -99,10 +99,13 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
     `custom` names the faults that the adapter defines, or is None if they are unknown.
     """
     problems, known_names = [], sort_fault_names([*FAULTS, *(custom or ())])
+    unknown_names: set[str] = set()
     for window in schedule:
         where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
         if not is_known_fault(window.fault, custom):
-            problems.append(f"{where}: unknown fault; choose from {', '.join(known_names)}")
+            if window.fault not in unknown_names:
+                problems.append(f"{where}: unknown fault; choose from {', '.join(known_names)}")
+            unknown_names.add(window.fault)
         elif problem := fault_type(window.fault).find_problem(window.asked):
             problems.append(f"{where}: {problem}")
         if not 0 <= window.overtime_ns <= _MAX_OVERTIME_NS:

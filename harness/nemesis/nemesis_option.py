@@ -83,6 +83,8 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     lasting = [spec.name for spec in specs if spec.lasting and fault_type(spec.name).takes_minority]
     if len(lasting) > 1:  # each may take a minority, and together these may be a majority
         problems.append(f"--nemesis: only one of {', '.join(lasting)} can be {_LASTING}")
+    if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
+        problems.append(f"if a pattern contains a comma or a colon, write {ON}=/PATTERN/")
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)

@@ -79,9 +79,6 @@ def judge(
     take long.
     """
     faults = fault_rows(events)
-    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
-    named = {spec.name for spec in test.nemesis if spec.named}
-    patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
     exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
     cluster_checks = _check_cluster(test, findings, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
@@ -90,7 +87,7 @@ def judge(
         "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
         **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         **cluster_checks,
-        "nemesis": check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED,
+        "nemesis": _check_requested_faults(test, findings, faults),
         "stats": check_stats(test, events, findings.blocking),
     }
     if any(map(findings.exit_policy.is_fatal_signal, exits)):
@@ -126,6 +123,14 @@ def judge(
         began_ns=findings.began_ns,
         system_version=SYSTEMS.version_of(test.system),
     )
+
+
+def _check_requested_faults(test: Test, findings: Findings, faults: Sequence[FaultRow]) -> Check:
+    """Return the row that says whether each fault of the test that is possible here took effect."""
+    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
+    named = {spec.name for spec in test.nemesis if spec.named}
+    patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
+    return check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
 
 
 def _check_cluster(test: Test, findings: Findings, events: Sequence[Event], exits: Sequence[Exit]) -> dict[str, Check]:

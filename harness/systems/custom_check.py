@@ -54,6 +54,19 @@ def format_default_name(cls: type) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
 
 
+def accepts_arguments(cls: type, method: str, count: int) -> bool:
+    """Return whether an instance of the class can call the method with this many positional arguments."""
+    import inspect
+
+    function = inspect.getattr_static(cls, method)
+    try:
+        if inspect.isfunction(function):
+            inspect.signature(function, follow_wrapped=False).bind(*range(1 + count))
+    except TypeError:
+        return False
+    return True
+
+
 def list_checks(system: object) -> list[Check | type[Check]]:
     """Return the custom checks of a `System` or its class. Raises `UsageError` if they are declared wrongly.
 
@@ -94,7 +107,7 @@ def _is_check(value: object) -> TypeGuard[Check | type[Check]]:
 def _validate_check(check: Check | type[Check], where: str) -> None:
     """Raise `UsageError` if the check has no method `check`, or a bad name or timeout."""
     kind = check if isinstance(check, type) else type(check)
-    if kind.check is Check.check:
+    if kind.check is Check.check or not accepts_arguments(kind, "check", 3):
         raise UsageError(f"{where}: {kind.__name__} has no method `check(self, history, logs, nodes)`")
     if not isinstance(check.name, str) or not re.fullmatch(_NAME_PATTERN, check.name):
         expected = "a short name such as replicas-agree, which begins with a letter"

@@ -8,11 +8,12 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Sequence
+from types import UnionType
 from typing import TYPE_CHECKING, Any, Final
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.custom_check import format_default_name
+from splitbrain.harness.systems.custom_check import Check, accepts_arguments, format_default_name
 
 if TYPE_CHECKING:
     from splitbrain.harness.environments.node_location import NodeLocation
@@ -59,7 +60,7 @@ def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] |
     """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
     declared: object = system.faults
     entries: list[Any] = list(declared) if isinstance(declared, list | tuple) else [declared]
-    if not any(_is_fault(entry) or hasattr(entry, "start") for entry in entries):
+    if not any(_is_instance_or_subclass(entry, Fault | Check) or hasattr(entry, "start") for entry in entries):
         return {}  # an older adapter may use the attribute for something else
     faults: dict[str, type[Fault] | Fault] = {}
     for entry in entries:
@@ -71,17 +72,18 @@ def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] |
     return faults
 
 
-def _is_fault(entry: object) -> bool:
-    return issubclass(entry if isinstance(entry, type) else type(entry), Fault)
+def _is_instance_or_subclass(entry: object, base: type | UnionType) -> bool:
+    return issubclass(entry if isinstance(entry, type) else type(entry), base)
 
 
 def _find_problem(entry: type[Fault] | Fault) -> str | None:
     """Return why an entry of `System.faults` cannot be used, or None if it can."""
     cls = entry if isinstance(entry, type) else type(entry)
-    if not _is_fault(entry):
+    if not _is_instance_or_subclass(entry, Fault):
         return f"{short(repr(entry))} is not a subclass of splitbrain.Fault"
-    if cls.start is Fault.start:
-        return f"{cls.__name__} has no method `start`"
+    for method in ("start", "stop"):
+        if cls.start is Fault.start or not accepts_arguments(cls, method, 2):
+            return f"{cls.__name__} has no method `{method}(self, node, nodes)`"
     if not isinstance(entry.name, str) or not re.fullmatch(FAULT_NAME, entry.name):
         return f"the name {short(repr(entry.name))} must be a letter and up to 39 letters, digits, `-` or `_`"
     if not isinstance(entry.timeout_s, int | float) or not entry.timeout_s > 0:

@@ -142,6 +142,7 @@ def test_custom_faults_and_checks_are_recorded_shown_and_replayed(where, request
         ("raises", "`start` raised ZeroDivisionError: division by zero (failpoint_store.py:"),
         ("returns-none", "`start` returned None"),
         ("returns-false", "`start` returned False"),
+        ("returns-failure", "`start` returned a command that failed"),
         ("stuck", "stuck was not healed: n1: `stop` raised OSError: the valve is stuck"),
         ("hanging", "hanging was not healed: n1: `start` is still running"),
         (

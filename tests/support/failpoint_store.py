@@ -5,6 +5,7 @@ Each call of a fault's method is appended to the file that the variable FAILPOIN
 
 import json
 import os
+import subprocess
 import threading
 from urllib.request import Request, urlopen
 
@@ -147,6 +148,7 @@ class BrokenFaults(FailpointStore):
         Returning("raises", lambda: 1 / 0),
         Returning("returns-none", lambda: None),
         Returning("returns-false", lambda: False),
+        Returning("returns-failure", lambda: subprocess.CompletedProcess([], 127)),
         Stuck,
         Hanging,
     )

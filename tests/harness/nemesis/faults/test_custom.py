@@ -9,7 +9,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from splitbrain import Fault, FaultWindow, System
+from splitbrain import Check, Fault, FaultWindow, System
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.custom_fault_calls import _convert_to_json
 from splitbrain.harness.errors import UsageError
@@ -43,7 +43,9 @@ def adapter_with(faults):
     [
         ([Compact, "flush"], "'flush' is not a subclass of splitbrain.Fault"),
         ([type("Plain", (), {"start": print})], "is not a subclass of splitbrain.Fault"),
-        ([type("Idle", (Fault,), {})], "Idle has no method `start`"),
+        ([type("Idle", (Fault,), {})], "Idle has no method `start(self, node, nodes)`"),
+        ([compact_with(stop=lambda self, node: None)], "Other has no method `stop(self, node, nodes)`"),
+        ([type("Agree", (Check,), {})], "is not a subclass of splitbrain.Fault"),
         ([compact_with(name="a:b")], "the name 'a:b' must be"),
         ([compact_with(timeout_s=0)], "`timeout_s` of other must be"),
         ([Compact, Compact()], "two faults are named compact"),
@@ -105,6 +107,7 @@ def test_the_printed_command_gives_the_same_pattern_again(pattern):
     [
         ("kill:on=(", "on= is not a regular expression"),
         ("kill:on=", "on= takes a regular expression"),
+        ("kill:on=tick, now: 1", "write on=/PATTERN/"),
         ("kill:source", "needs on=PATTERN"),
         ("kill:leader:lasting:on=x", "cannot have on="),
         ("events:on=x", "events is triggered by traces"),
