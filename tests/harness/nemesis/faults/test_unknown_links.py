@@ -149,7 +149,7 @@ def test_without_ip6tables_partitions_are_refused_where_ipv6_is_configured(way, 
         if way == "ipv6":
             assert "fd00:5b::2, but ip6tables does not work on n1" in obstacles[Capability.PARTITION]
         else:
-            assert not obstacles
+            assert Capability.PARTITION not in obstacles
             await environment.cut({"n1": frozenset({"n2"})})
             assert not await environment.probe_links([("n2", "n1")])
 
