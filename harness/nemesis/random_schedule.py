@@ -296,7 +296,7 @@ class UntilProved(Struct, frozen=True):
     """The latest time at which clients were needed to prove a fault."""
     is_adaptive: bool = False
     progress_ns: int = 0
-    """The latest time at which a fault was injected or ended, either of which may have kept a missing one waiting."""
+    """When a missing fault last had a reason to wait: another one began or ended, or the cluster was down."""
 
     def next(self, context: Context) -> Step | None:
         """Return the generator's answer until the extended time is up, and then record the overtime."""
@@ -330,11 +330,12 @@ class UntilProved(Struct, frozen=True):
         if event.f == start_operation(name):
             is_unproved = not is_complete or _is_unproved(event)
             was_injected = is_complete and not isinstance(outcome, Skipped)
+            is_deferred = isinstance(outcome, Skipped) and outcome.is_deferred is True
             return replace(
                 self,
                 unproved=self.unproved | {name} if is_unproved else self.unproved - {name},
                 missing=self.missing - {name} if was_injected else self.missing,
-                progress_ns=context.time_ns if was_injected else self.progress_ns,
+                progress_ns=context.time_ns if was_injected or is_deferred else self.progress_ns,
             )
         has_ended = is_complete and (not isinstance(outcome, Continued) or outcome.lifted)
         return replace(self, unproved=self.unproved - {name}, progress_ns=context.time_ns) if has_ended else self

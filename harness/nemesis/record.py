@@ -69,13 +69,15 @@ class Skipped(Struct, frozen=True):
     """The fault had no possible target, or was not active when it was to be stopped, or was attempted and failed.
 
     After a failed attempt, `resolved` and `applied_ns` are set as in `Begun`, because the attempt may have had an
-    effect: a leader that does not answer in time may still transfer its leadership.
+    effect: a leader that does not answer in time may still transfer its leadership. A fault
+    `is_deferred` if it only waits for the cluster to recover.
     """
 
     asked: Mapping[str, object] | UnsetType = UNSET
     reason: str = field(default="", name="skipped")
     resolved: Mapping[str, object] | UnsetType = UNSET
     applied_ns: int | UnsetType = UNSET
+    is_deferred: bool | UnsetType = UNSET
 
 
 class Continued(Struct, frozen=True):

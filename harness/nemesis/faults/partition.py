@@ -13,7 +13,7 @@ from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, split_one
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE, ClusterView, NoTargetError
+from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE, ClusterDownError, ClusterView, NoTargetError
 
 
 class Partition(Injection, frozen=True):
@@ -130,6 +130,8 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
             return grudge
         if self.shape in _LEADER_LINK_SHAPES:
             raise NoTargetError(f"{self.shape} would separate no two nodes that were seen to talk")
+        if len(view.now.statuses) < 2 <= len(view.running):
+            raise ClusterDownError("no two nodes answer, or were seen to talk")
         return _find_grudge_that_cuts(set(permutations(view.now.statuses, 2)), random_grudge) or random_grudge()
 
 

@@ -294,6 +294,14 @@ def test_an_adaptive_run_does_not_wait_for_a_kind_that_makes_no_progress(simulat
     assert 19_900 <= simulate(generator, end=lambda event: Completion("info", value=Skipped())).ended_ms <= 20_100
 
 
+def test_an_adaptive_run_waits_for_a_cluster_that_is_slow_to_restart(simulate):
+    def end(event):
+        return Completion("info", value=Skipped(is_deferred=True) if event.time < 70e9 else Begun(evidence={"seen": 1}))
+
+    assert 70_000 < simulate(run_of(recurring("disk"), 10, ["disk"], is_adaptive=True), end=end).ended_ms < 72_000
+    assert simulate(run_of(recurring("disk"), 10, ["disk"]), end=end).ended_ms <= 20_100
+
+
 def test_an_adaptive_run_ends_even_if_no_fault_is_ever_proved(simulate):
     schedule = simulate(run_of(recurring(), 60, FAULTS, is_adaptive=True), end=Unproved(list(FAULTS)))
     assert 60 + MAX_EXTENSION_S < schedule.ended_ms / 1000 <= 60 + MAX_ADAPTIVE_OVERTIME_S + 1

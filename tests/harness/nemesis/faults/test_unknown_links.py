@@ -184,3 +184,10 @@ def test_without_traffic_a_partition_separates_nodes_that_answer(seed):
     booting = msgspec.structs.replace(now, statuses={node: now.statuses[node] for node in ("n1", "n3")})
     view = ClusterView(FIVE, booting, active_links=frozenset())
     assert ("n1", "n3") in injection(PartitionFault, seed, view, shape="one").cut_links
+
+
+def test_a_partition_is_deferred_while_only_one_node_has_booted():
+    now = calm(leader=None)
+    booting = msgspec.structs.replace(now, statuses={"n1": now.statuses["n1"]})
+    with pytest.raises(NoTargetError, match="no two nodes answer"):
+        injection(PartitionFault, view=ClusterView(FIVE, booting, active_links=frozenset()), shape="one")
