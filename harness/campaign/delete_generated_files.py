@@ -55,7 +55,7 @@ _LINK = r"latest|\.latest\.[0-9a-f]{8}"
 _TRACE = "trace.jsonl"
 _KNOWN_NODE_FILES = frozenset(
     {
-        *(_TRACE, "node.log", "agent.log", "ends", "ends.agent", "data"),
+        *(_TRACE, "node.log", "agent.log", "ends", "ends.agent", "ends.positions", "data"),
         *("node.pid", "keeper.pid", "slow.pid", "memory.pid", "packets.pid"),
         *("clock.json", "disk.json", "disk.json.seen", "killed.json", "memory.json", "packets.json"),
         *("nats.conf", "redis.conf", "sentinel.conf", "start.sh", "zoo.cfg"),

@@ -254,7 +254,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     def _adapter_arguments(self, node: Node) -> tuple[NodeLocation, list[NodeLocation]]:
         """Return `node` and `nodes` for the methods that describe a node, with the addresses that peers use."""
-        return self._with_runner(self._locations[node]), list(map(self._with_runner, self._locations.values()))
+        # Not in the order of `_locations`, which is that in which the machines became ready.
+        locations = {name: self._with_runner(self._locations[name]) for name in self.nodes}
+        return locations[node], list(locations.values())
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
         return await connect(node, self.address(node), timeout_s)

@@ -11,8 +11,8 @@ from splitbrain.harness.run.judge import Results
 def assert_correct_under_faults(results_json: str) -> None:
     """Assert that the system passed every check, and that every fault that was injected has evidence.
 
-    With several kinds of fault, the verdict may still be `unknown`: on a busy machine the time limit can pass before
-    each kind is injected, or a fault can fall into the outage that another one caused, and then it does not count.
+    With several kinds of fault, the verdict may still be `unknown`: a fault can fall into the outage that another one
+    caused, and then it does not count.
     """
     results = msgspec.json.decode(results_json, type=Results)
     not_valid = {name: check.reason for name, check in results.checks.items() if check.verdict is not Verdict.VALID}

@@ -13,6 +13,7 @@ from pathlib import Path
 from splitbrain.harness import cli
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import FaultActions
+from splitbrain.harness.nemesis.faults.roles import ProcessInjection
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.run import runner
@@ -68,7 +69,7 @@ def main() -> None:
     if "local" in sys.argv and not reexec_in_namespace.is_inside():
         sys.exit(reexec_in_namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
     runner.FileUndoLog = StoppingLedger
-    for injection in Injection.__subclasses__():
+    for injection in {*Injection.__subclasses__(), *ProcessInjection.__subclasses__()} - {ProcessInjection}:
         make_stopping(injection)
     sys.exit(cli.call(sys.argv[3:]))
 

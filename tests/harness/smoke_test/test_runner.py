@@ -75,7 +75,7 @@ def test_all_is_right_with_an_adapter_without_mistakes():
 
 @pytest.mark.parametrize(("mistake", "words"), sweep(MISTAKES, few=1))
 def test_a_mistake_is_named(mistake, words):
-    code, steps = attempt("--tuning", f"mistake={mistake}", "--startup-timeout", "8")
+    code, steps = attempt("--tuning", f"mistake={mistake}", "--startup-timeout", "8", "--recovery-timeout", "15")
     wrong = [step["sentence"] for step in steps.values() if step["outcome"] == "change"]
     assert code == 1
     assert any(words in sentence for sentence in wrong), steps
