@@ -78,7 +78,7 @@ def _load_durations(store: Path, cells: Sequence[Cell]) -> dict[Cell, list[float
 def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstimate:
     """Estimate the duration of one run as the median of the earlier `seconds`, or else from the cell's time limit.
 
-    Whoever raises the startup or the recovery timeout expects the system to need most of the increase.
+    A user who raises the startup or the recovery timeout expects the system to need most of the increase.
     """
     limit = cell.time_limit or 0.0
     timeouts = read_timeouts(SYSTEMS.find(cell.system), msgspec.structs.asdict(cell))

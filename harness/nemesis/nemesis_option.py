@@ -65,7 +65,7 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     """Return the faults in a list: none for `none`, every fault for `all`. Raises `UsageError` with all problems.
 
     `custom` is the result of `list_adapter_faults`, or None if the adapter has not been loaded. Then any other name is
-    taken for a custom fault if its options fit one, and is left out if they do not.
+    treated as a custom fault if its options fit one, and is left out if they do not.
     """
     specs: list[NemesisSpec] = []
     problems: list[str] = []

@@ -4,7 +4,7 @@ Each type of fault has its own pace, and the nemesis performs one operation at a
 operations.
 
 On real nodes the schedule is *adaptive*, because a busy machine makes every step slower by an unknown factor. Types
-that have not been injected yet go first, and the run goes on for as long as they make progress. Simulated time does not
+that have not been injected yet go first, and the run continues as long as they make progress. Simulated time does not
 depend on the machine, and a seed must keep giving the same run, so there the limits are fixed.
 """
 
