@@ -420,10 +420,6 @@ class Agent:
             for ending in exits
         ]
 
-    def last_lines(self, count: int) -> list[str]:
-        """Return the last non-empty lines of the node's log."""
-        return read_last_lines(self._directory / _LOG_FILE)[-count:]
-
     def last_words(self) -> str | None:
         """Return the last line of the node's log; None if the log is empty or missing.
 

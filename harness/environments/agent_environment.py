@@ -585,9 +585,6 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         line = await self._call_agent(node, "last_words")
         return None if line is None else str(line)
 
-    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
-        return msgspec.convert(await self._call_agent(node, "last_lines", count=count), list[str])
-
     async def sample_process(self, node: Node) -> ProcessSample:
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
 

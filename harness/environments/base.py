@@ -428,10 +428,6 @@ class Machines(Runtime):
         """Return the last line that the node printed; None if it printed nothing."""
         return None
 
-    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
-        """Return up to `count` of the last non-empty lines that the node printed."""
-        return [] if (line := await self.last_log_line(node)) is None else [line]
-
     async def sample_process(self, node: Node) -> ProcessSample:
         """Return the state of the node's process and the length of its log. On real nodes, cheaper than `observe`."""
         observation = await self.observe(node)

@@ -91,7 +91,7 @@ def test_setup_commands_run_once_between_the_files_and_the_first_start(ground: R
     async def scenario(environment: Environment) -> None:
         assert await environment.kill("n3")
         await environment.start("n3")
-        assert await environment.last_log_lines("n3", 9) == ["preparing n3"]
+        assert await environment.last_log_line("n3") == "preparing n3"
 
     run_on_cluster(ground, Prepared(), scenario)
 

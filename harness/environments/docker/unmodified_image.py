@@ -211,10 +211,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         self._exits.setdefault(node, []).append(ending)
 
     async def last_log_line(self, node: Node) -> str | None:
-        return next(iter(await self.last_log_lines(node, 1)), None)
-
-    async def last_log_lines(self, node: Node, count: int) -> Sequence[str]:
-        return await self._read_last_lines(node, self._log_containers(node), count)
+        return next(iter(await self._read_last_lines(node, self._log_containers(node), 1)), None)
 
     async def _read_last_lines(self, node: Node, containers: Sequence[str], count: int) -> Sequence[str]:
         read = partial(container_control.last_log_lines, names=containers, count=count)
