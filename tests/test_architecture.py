@@ -160,7 +160,7 @@ def test_packages_import_in_one_direction():
 
 def test_the_agent_needs_only_the_standard_library():
     """It is copied to machines that have nothing else, where it has another name."""
-    for path in AGENT.glob("*.py"):
+    for path in AGENT.rglob("*.py"):
         for name in imported(path):
             assert name.startswith("splitbrain.harness.agent.") or name.split(".")[0] in sys.stdlib_module_names
         absolute = [node for node in nodes_of(path) if isinstance(node, ast.ImportFrom) and not node.level]

@@ -18,6 +18,7 @@ from typing import ClassVar, TypeVar
 import msgspec
 
 from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.mount_namespaces import unmount
 from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
 from splitbrain.harness.environments.adapter_commands import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
@@ -175,7 +176,7 @@ class LocalEnvironment(AgentEnvironment):
             self._private_tmps.popitem()[1].close()
         if self._aliases is not None:
             aliases, self._aliases = self._aliases, None
-            node_mounts.unmount(aliases)
+            unmount(aliases)
         await asyncio.to_thread(user_namespace.restore_ownership, self._kept_directories())
 
     def _kept_directories(self) -> list[str]:

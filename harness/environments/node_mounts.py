@@ -5,7 +5,6 @@ All of them are inside the namespace of `reexec_in_namespace`, so the machine se
 
 from __future__ import annotations
 
-import ctypes
 import os
 import stat
 import threading
@@ -13,17 +12,18 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from splitbrain.harness.agent import libc
+from splitbrain.harness.agent.mount_namespaces import unmount
+
 _TMP = Path("/tmp")
 _MACHINE_TMP = _TMP / ".splitbrain-machine"
 """Where a node sees the machine's own /tmp."""
 _ALIAS_MOUNT_POINTS = (Path("/mnt"), Path("/media"), Path("/srv"), Path("/opt"))
 
-_LIBRARY = ctypes.CDLL(None, use_errno=True)
 _CLONE_FS = 0x200
 _CLONE_NEWNS = 0x20000
 _RECURSIVE_BIND = 0x1000 | 0x4000  # MS_BIND | MS_REC
 _RECURSIVE_PRIVATE = 0x40000 | 0x4000  # MS_PRIVATE | MS_REC
-_MNT_DETACH = 0x2
 
 
 class PrivateTmp:
@@ -37,7 +37,7 @@ class PrivateTmp:
         self._shown: set[tuple[str, int]] = set()
         """The name and inode of each entry that has been added. One that the node has removed does not come back."""
         self._lock = threading.Lock()
-        _call("unshare", _CLONE_NEWNS)
+        libc.call("unshare", _CLONE_NEWNS)
         _mount("none", Path("/"), flags=_RECURSIVE_PRIVATE)
         machine_tmp = os.open(_TMP, os.O_PATH)
         try:
@@ -55,8 +55,8 @@ class PrivateTmp:
 
         Sockets are left out: they belong to other servers, and a stale one would keep the node from binding its own.
         """
-        _call("unshare", _CLONE_FS)
-        _call("setns", self._namespace, _CLONE_NEWNS)
+        libc.call("unshare", _CLONE_FS)
+        libc.call("setns", self._namespace, _CLONE_NEWNS)
         with self._lock:
             entries = {(entry.name, entry.inode()) for entry in os.scandir(_MACHINE_TMP)}
             for name, _ in entries - self._shown:
@@ -116,16 +116,4 @@ def _is_empty_directory(path: Path) -> bool:
 
 
 def _mount(source: str, target: Path, file_system: str = "", flags: int = 0, options: str = "") -> None:
-    _call("mount", os.fsencode(source), bytes(target), file_system.encode(), ctypes.c_ulong(flags), options.encode())
-
-
-def unmount(target: Path) -> None:
-    """Detach the topmost mount at `target`, with all mounts below it."""
-    _call("umount2", bytes(target), _MNT_DETACH)
-
-
-def _call(function: str, *arguments: object) -> None:
-    """Call a function of the C library for which Python 3.11 has no wrapper. Raises OSError."""
-    if getattr(_LIBRARY, function)(*arguments) != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, f"{function}: {os.strerror(code)}")
+    libc.call("mount", os.fsencode(source), bytes(target), file_system.encode(), flags, options.encode())

@@ -1,0 +1,59 @@
+"""Create and enter mount namespaces, and make a mount visible in another one. All functions raise OSError."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+from . import libc
+
+_CLONE_NEWNS = 0x20000
+_RECURSIVE_SLAVE = 0x80000 | 0x4000  # MS_SLAVE | MS_REC
+_MNT_DETACH = 0x2
+_OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on all architectures
+_AT_FDCWD = -100
+_OPEN_TREE_CLONE = 0x1
+_MOVE_MOUNT_F_EMPTY_PATH = 0x4
+
+
+def create_private_namespace() -> None:
+    """Move this process into a new namespace. It sees later mounts of the machine, but the machine sees none of its."""
+    libc.call("unshare", _CLONE_NEWNS)
+    libc.call("mount", b"none", b"/", None, _RECURSIVE_SLAVE, None)
+
+
+def enter_namespace(pid: int) -> None:
+    """Move this process, which must have only one thread, into the namespace of another."""
+    with open(f"/proc/{pid}/ns/mnt", "rb") as namespace:
+        libc.call("setns", namespace.fileno(), _CLONE_NEWNS)
+
+
+def unmount(target: Path) -> None:
+    """Detach the topmost mount at `target`, with all mounts below it."""
+    libc.call("umount2", bytes(target), _MNT_DETACH)
+
+
+def share_mount(path: Path, namespace: int) -> None:
+    """Mount the file system at `path` at the same path in another namespace, unless it is there already.
+
+    `namespace` is an open descriptor. This needs no mount propagation, so nothing is mounted anywhere else.
+    """
+    if (child := os.fork()) == 0:  # because the caller has to stay in its own namespace
+        status = errno.EIO
+        try:
+            _attach_copy(path, namespace)
+            status = 0
+        except OSError as error:
+            status = error.errno or status
+        finally:
+            os._exit(status)
+    if code := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
+        raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
+
+
+def _attach_copy(path: Path, namespace: int) -> None:
+    copy = libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(path), _OPEN_TREE_CLONE)
+    libc.call("setns", namespace, _CLONE_NEWNS)
+    if path.stat().st_dev != os.fstat(copy).st_dev:
+        libc.system_call(_MOVE_MOUNT, copy, b"", _AT_FDCWD, bytes(path), _MOVE_MOUNT_F_EMPTY_PATH)
