@@ -1,0 +1,59 @@
+"""Run the disk layer's daemon: `python -m splitbrain.harness.agent.disk_layer DATA SOCKET`.
+
+It covers the directory DATA in the current mount namespace, and then listens on SOCKET. Any failure ends the whole
+process, so that the harness notices it and does not take its effects for those of the system under test.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from .. import control_socket
+from .daemon import VERBS, Daemon
+
+
+def _run_or_crash(daemon: Daemon, function: Callable[..., object], /, **arguments: object) -> object:
+    try:
+        return function(**arguments)
+    except BaseException as error:  # noqa: BLE001 - reported, and fatal
+        try:
+            traceback.print_exc()
+            print(f"the disk layer failed: {error!r}", file=sys.stderr, flush=True)
+            daemon.prepare_to_crash()
+        finally:
+            os._exit(1)
+
+
+def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
+    # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
+    verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
+    with control_socket.listen(socket_path) as server:
+        while not daemon.is_stopped:
+            control_socket.answer(server, verbs)
+    socket_path.unlink(missing_ok=True)
+
+
+def main() -> None:
+    """Mount, and serve until the verb `stop`."""
+    if len(sys.argv) != 3:
+        sys.exit("usage: disk_layer DATA SOCKET")
+    data, socket_path = (Path(argument).absolute() for argument in sys.argv[1:])
+    os.chdir("/")
+    try:
+        daemon = Daemon(data)
+    except OSError as error:
+        sys.exit(f"the disk layer cannot cover {data}: {error}")
+    for loop in (daemon.serve_kernel, daemon.run_timers):
+        threading.Thread(target=_run_or_crash, args=(daemon, loop), daemon=True).start()
+    _run_or_crash(daemon, partial(_serve_agent, daemon, socket_path))
+    os._exit(0)  # the other threads never end
+
+
+if __name__ == "__main__":
+    main()

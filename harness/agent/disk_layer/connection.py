@@ -1,0 +1,111 @@
+"""Receive the kernel's requests from /dev/fuse, and send replies and notifications."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, suppress
+from struct import Struct
+from typing import Any
+
+from . import protocol
+from .inodes import RefusedError
+from .protocol import IN_HEADER, OUT_HEADER
+
+_BUFFER_SIZE = protocol.MAX_WRITE_SIZE + 4096  # the headers need some room too
+_NO_PAGES, _FROM_START, _TO_END = -1, 0, 0
+
+
+class Request:
+    """The request that is being handled. The object and its buffer are reused, so handlers must not keep them."""
+
+    __slots__ = ("body", "gid", "length", "node_id", "pid", "uid", "unique")
+
+    def __init__(self, buffer: bytearray) -> None:
+        self.body = memoryview(buffer)[IN_HEADER.size :]
+        self.length = self.unique = self.node_id = self.uid = self.gid = self.pid = 0
+
+    def unpack(self, layout: Struct) -> tuple[Any, ...]:
+        """Return the fields at the start of the body."""
+        return layout.unpack_from(self.body)
+
+    def read_rest(self, after: Struct | None = None) -> bytes:
+        """Return the body, or what follows the fields at its start."""
+        return bytes(self.body[after.size if after else 0 : self.length - IN_HEADER.size])
+
+    def read_names(self, after: Struct | None = None) -> list[bytes]:
+        """Return the strings that `read_rest` consists of."""
+        return self.read_rest(after).split(b"\0")[:-1]
+
+
+Handler = Callable[[Request], bytes | None]
+"""Returns the body of the reply, or None if there is no reply now. Raises `RefusedError`."""
+
+
+class Connection:
+    """One thread serves it, and any thread may send."""
+
+    def __init__(self, device: int) -> None:
+        self._device = device
+        self.is_waiting_for_kernel = False
+        """Whether a thread is in a notification that ends only when requests are answered or aborted."""
+
+    def serve(self, handlers: Mapping[int, Handler], lock: AbstractContextManager[object]) -> None:
+        """Handle requests, each with the lock held, until the file system is unmounted."""
+        buffer = bytearray(_BUFFER_SIZE)
+        buffers, request = [buffer], Request(buffer)
+        while True:
+            try:
+                os.readv(self._device, buffers)
+            except OSError as error:
+                if error.errno == errno.ENODEV:
+                    return
+                raise
+            request.length, opcode, request.unique, request.node_id, request.uid, request.gid, request.pid = (
+                IN_HEADER.unpack_from(buffer)
+            )
+            try:
+                with lock:
+                    body = handlers.get(opcode, _refuse_unknown)(request)
+            except RefusedError as refusal:
+                self.reply(request.unique, error=refusal.code)
+            else:
+                if body is not None:
+                    self.reply(request.unique, body)
+
+    def reply(self, unique: int, body: bytes = b"", error: int = 0) -> None:
+        """Answer a request."""
+        try:  # noqa: SIM105 - `suppress` is too slow for every request
+            os.write(self._device, OUT_HEADER.pack(OUT_HEADER.size + len(body), -error, unique) + body)
+        except FileNotFoundError:  # nobody waits for the answer any more
+            pass
+
+    def invalidate_attributes(self, node_id: int) -> None:
+        """Have the kernel ask for the attributes of an inode again."""
+        self._notify(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, _NO_PAGES, _TO_END))
+
+    def evict_pages(self, node_id: int) -> None:
+        """Empty the page cache of a file, and return once its dirty pages are written. Do not hold the lock."""
+        self._notify_and_wait(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, _FROM_START, _TO_END))
+
+    def invalidate_name(self, node_id: int, name: bytes) -> None:
+        """Have the kernel forget a directory's entry, with everything below it. Do not hold the lock."""
+        body = protocol.INVAL_ENTRY_OUT.pack(node_id, len(name)) + name + b"\0"
+        self._notify_and_wait(protocol.NOTIFY_INVAL_ENTRY, body)
+
+    def _notify_and_wait(self, code: int, body: bytes) -> None:
+        self.is_waiting_for_kernel = True
+        try:
+            self._notify(code, body)
+        finally:
+            self.is_waiting_for_kernel = False
+
+    def _notify(self, code: int, body: bytes) -> None:
+        with suppress(FileNotFoundError):  # the kernel has nothing of it in its cache
+            os.write(self._device, OUT_HEADER.pack(OUT_HEADER.size + len(body), code, 0) + body)
+
+
+def _refuse_unknown(_: Request) -> None:
+    """This includes INTERRUPT, which the kernel then stops sending: no signal interrupts a real disk either."""
+    raise RefusedError(errno.ENOSYS)

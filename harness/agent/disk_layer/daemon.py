@@ -1,0 +1,143 @@
+"""The mounted layer, and the verbs with which the agent controls it.
+
+Three threads share one lock: one answers the kernel, one runs the timers, and one answers the agent.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+from .. import mount_namespaces
+from . import corruption, power_loss
+from .connection import Connection
+from .covered_directory import export_disk, load_disk
+from .faults import Faults
+from .handlers import build_handlers
+from .inodes import format_path
+from .mount import abort_requests, mount
+from .node_ids import NodeIds
+from .protocol import ROOT_ID
+from .sync_handler import SyncHandler
+
+VERBS = ("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop")
+_MS_PER_S = 1000
+
+
+class Daemon:
+    """Covers the directory from its creation on. Every exception of a method is a failure of the layer."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._disk = load_disk(path)
+        try:
+            self._connection = Connection(mount(path))
+        except OSError:
+            self._disk.store.destroy()
+            raise
+        self._lock = threading.Lock()
+        self._ids, self._faults = NodeIds(self._disk), Faults()
+        self._syncs = SyncHandler(self._disk, self._ids, self._faults, self._connection, self._lock)
+        self._has_synced_all = False
+        self.is_stopped = False
+
+    def serve_kernel(self) -> None:
+        """Answer the kernel until `stop`."""
+        handlers = build_handlers(self._disk, self._ids, self._faults, self._connection, self._syncs)
+        self._connection.serve(handlers, self._lock)
+        if not self.is_stopped:
+            raise ConnectionAbortedError(f"another process has unmounted {self._path}")
+
+    def run_timers(self) -> None:
+        """Complete delayed syncs and write back old changes, for ever."""
+        self._syncs.run_timers()
+
+    def prepare_to_crash(self) -> None:
+        """Free a thread that waits in the kernel for an answer from this process. It would never let it exit."""
+        if self._connection.is_waiting_for_kernel:
+            abort_requests(self._path)
+
+    # -- verbs
+
+    def set_faults(self, sync_delay_ms: float = 0, sync_error: bool = False, full: bool = False) -> None:
+        """Replace the active faults."""
+        with self._lock:
+            faults = self._faults
+            faults.sync_delay_s, faults.sync_error, faults.is_full = sync_delay_ms / _MS_PER_S, sync_error, full
+
+    def counts(self, flush: bool = False) -> dict[str, int]:
+        """Return the `Counts`. With `flush`, they include the stores into shared mappings so far."""
+        if flush:
+            self._collect_mapped_pages()
+        with self._lock:
+            return dataclasses.asdict(self._faults.counts)
+
+    def sync_all(self) -> None:
+        """Make everything durable, whatever faults are active. The first call marks the end of the node's setup."""
+        self._collect_mapped_pages()
+        with self._lock:
+            self._disk.sync_all()
+            self._faults.counts.synced += 1
+            if not self._has_synced_all:
+                self._has_synced_all = True
+                for file in self._disk.files.values():
+                    file.was_written = False
+
+    def lose_power(self, torn: bool = False, posix: bool = False, seed: int = 0) -> power_loss.Losses:
+        """Lose what is not durable, and return what that was. The node must be down."""
+        with self._bypass_kernel():
+            return power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed))
+
+    def keep_failed_writes(self) -> None:
+        """Have the next sync write the pages that failed ones have dropped."""
+        with self._lock:
+            self._disk.keep_failed_writes()
+
+    def corrupt(self, seed: int = 0) -> dict[str, object] | None:
+        """Flip a bit, and return where; None if all bytes are zero. The node must be down."""
+        with self._bypass_kernel():
+            self._faults.has_misread = False
+            place = corruption.corrupt(self._disk, Random(seed))
+        return None if place is None else {"file": format_path(place[0]), "offset": place[1]}
+
+    def repair(self) -> None:
+        """Flip the bit back, unless its byte has been replaced. The node must be down."""
+        with self._bypass_kernel():
+            self._faults.has_misread = False
+            corruption.repair(self._disk)
+
+    def stop(self, export: bool = False) -> None:
+        """Unmount. With `export`, the newest tree replaces what the covered directory held before the mount."""
+        if export:
+            self._collect_mapped_pages()
+        self.is_stopped = True
+        mount_namespaces.unmount(self._path)
+        self._lock.acquire()  # for good: processes that still use the mount must not reach the store
+        if export:
+            export_disk(self._disk)
+        else:
+            self._disk.store.destroy()
+
+    def _collect_mapped_pages(self) -> None:
+        """Have the kernel send the dirty pages of shared mappings. `syncfs` would not wait until they have arrived."""
+        with self._lock:
+            node_ids = list(self._ids.mappable)
+        for node_id in node_ids:
+            self._connection.evict_pages(node_id)
+
+    @contextmanager
+    def _bypass_kernel(self) -> Iterator[None]:
+        """Hold the lock for a change that the kernel does not know of, and then invalidate all that it has cached."""
+        self._collect_mapped_pages()
+        with self._lock:
+            names = list(self._disk.root.entries)
+            self._syncs.abandon_delayed()
+            self._ids.begin_generation()
+            yield
+        for name in names:
+            self._connection.invalidate_name(ROOT_ID, name)
+        self._connection.invalidate_attributes(ROOT_ID)

@@ -1,0 +1,71 @@
+"""The ids by which the kernel refers to inodes, and how many references it has to each."""
+
+from __future__ import annotations
+
+import errno
+from collections import Counter
+
+from .inodes import Directory, Inode, RefusedError
+from .protocol import ROOT_ID, pack_entry
+from .volatile_disk import VolatileDisk
+from .volatile_file import File
+
+_GENERATION_SHIFT = 40
+
+
+class NodeIds:
+    """An id consists of a generation and the inode's number. Requests with the id of a past generation get ESTALE."""
+
+    def __init__(self, disk: VolatileDisk) -> None:
+        self._disk = disk
+        self._generation = 0
+        self._inodes: dict[int, Inode] = {ROOT_ID: disk.root}
+        self._lookups: Counter[int] = Counter()
+        self.mappable: Counter[int] = Counter()
+        """How often each file is open for both reading and writing, as a shared mapping needs in order to write."""
+
+    def get_inode(self, node_id: int) -> Inode:
+        """Return the inode with that id."""
+        if node_id not in self._inodes:
+            raise RefusedError(errno.ESTALE)
+        return self._inodes[node_id]
+
+    def get_file(self, node_id: int) -> File:
+        """Return the regular file with that id."""
+        if not isinstance(inode := self._inodes.get(node_id), File):
+            raise RefusedError(errno.ESTALE)
+        return inode
+
+    def get_directory(self, node_id: int) -> Directory:
+        """Return the directory with that id."""
+        if not isinstance(inode := self._inodes.get(node_id), Directory):
+            raise RefusedError(errno.ESTALE)
+        return inode
+
+    def compute_id(self, inode: Inode) -> int:
+        """Return the id of an inode other than the root."""
+        return self._generation << _GENERATION_SHIFT | inode.number
+
+    def introduce(self, inode: Inode) -> bytes:
+        """Return the reply that gives the kernel one more reference to an inode."""
+        node_id = self.compute_id(inode)
+        if node_id not in self._inodes:
+            self._inodes[node_id] = inode
+            inode.hold_count += 1
+        self._lookups[node_id] += 1
+        return pack_entry(node_id, inode)
+
+    def forget(self, node_id: int, lookups: int) -> None:
+        """Note that the kernel has dropped that many references."""
+        if node_id in self._lookups:
+            self._lookups[node_id] -= lookups
+            if self._lookups[node_id] <= 0:
+                del self._lookups[node_id]
+                self._disk.release(self._inodes.pop(node_id))
+
+    def begin_generation(self) -> None:
+        """Invalidate all ids but the root's, so that no page cached before a fault is read or written after it."""
+        for node_id, lookups in list(self._lookups.items()):
+            self.forget(node_id, lookups)
+        self.mappable.clear()
+        self._generation += 1

@@ -1,0 +1,150 @@
+"""Roll a volatile disk back to a state that a power failure could have left, and report what was lost."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+from typing import TypedDict
+
+from .inodes import Inode, format_path
+from .volatile_disk import VolatileDisk
+from .volatile_file import PAGE_SIZE, Batch, DamagedPage, File, list_pages
+
+MAX_REPORTED = 20
+_SURVIVAL_CHANCE = 0.5
+_MAX_HOLES = 16
+
+
+class Losses(TypedDict):
+    """The largest losses of data by path, and the first lost changes of names, with the numbers of those left out."""
+
+    files: dict[str, int]
+    bytes: int
+    names: list[str]
+    more_files: int
+    more_names: int
+
+
+def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random) -> Losses:
+    """Lose what is not durable: all of it, or if `torn` a random part. What remains is durable, and nothing is held.
+
+    With `posix`, durable is only what POSIX promises. Otherwise it is what ext4 does with its default options.
+    """
+    journal = disk.journal
+    former_paths = _map_paths(disk)
+    last_commit = journal.draw_last_commit(random) if torn else journal.committed
+    if not posix:
+        journal.retire(record for record in journal.records.values() if record.sequence <= last_commit)
+    elif torn:
+        journal.retire(record for record in journal.records.values() if random.random() < _SURVIVAL_CHANCE)
+    names = [format_path(record.description) for record in journal.undo_all() if record.description]
+    _recount_names(disk)
+    paths = _map_paths(disk)
+
+    lost_sizes: Counter[str] = Counter()
+    for file in list(disk.files.values()):
+        if file in paths:
+            lost_size = _roll_back(file, None if posix else last_commit, random if torn else None)
+        else:
+            lost_size = _measure_data(file, 0)
+        if lost_size and (path := former_paths.get(file) or paths.get(file)):
+            lost_sizes[format_path(path)] += lost_size
+        disk.clear_log(file)
+        file.hold_count, file.emptied_by = 0, None
+        disk.delete_if_unused(file)
+    return Losses(
+        files=dict(lost_sizes.most_common(MAX_REPORTED)),
+        bytes=lost_sizes.total(),
+        names=names[:MAX_REPORTED],
+        more_files=max(0, len(lost_sizes) - MAX_REPORTED),
+        more_names=max(0, len(names) - MAX_REPORTED),
+    )
+
+
+def _map_paths(disk: VolatileDisk) -> dict[Inode, bytes]:
+    return {inode: path for path, inode in disk.root.walk()}
+
+
+def _recount_names(disk: VolatileDisk) -> None:
+    """Count only the names that can be reached: a lost directory may have had entries that were durable."""
+    counts = Counter(inode for _, inode in disk.root.walk())
+    for inode in (*counts, *disk.files.values()):
+        inode.name_count = counts[inode]
+
+
+def _roll_back(file: File, last_commit: int | None, random: Random | None) -> int:
+    """Undo the batches that do not survive, and return how many written bytes that loses.
+
+    `last_commit` is None under POSIX. With `random`, the oldest of those batches may survive in part.
+    """
+    if not file.batches:
+        return 0
+    if last_commit is not None:
+        lost = [batch for batch in file.batches if batch.sealed_by is None or batch.sealed_by > last_commit]
+    else:
+        lost = file.batches[random.randrange(len(file.batches)) :] if random else file.batches
+    if not lost:
+        return 0
+    oldest = lost[0]
+    lost_size = sum(_undo(file, batch) for batch in reversed(lost[1:]))
+    if random is None:
+        return lost_size + _undo(file, oldest)
+    if last_commit is None:
+        return lost_size + _tear_freely(file, oldest, random)
+    # ext4 journals the allocation of blocks, so new data cannot outlive a change that was made before it.
+    if oldest.is_atomic or oldest.written_after > last_commit:
+        return lost_size + _undo(file, oldest)
+    return lost_size + _tear_in_order(file, oldest, random)
+
+
+def _undo(file: File, batch: Batch) -> int:
+    lost_size = _restore(file, batch.old_pages, batch.old_size)
+    return 0 if batch.is_atomic else lost_size
+
+
+def _tear_in_order(file: File, batch: Batch, random: Random) -> int:
+    """Keep any of the overwritten pages, and the appended ones up to some point."""
+    between = random.randint(batch.old_size, file.size)
+    size = random.choice((batch.old_size, max(batch.old_size, between - between % PAGE_SIZE), file.size))
+    pages = _draw_lost_pages(batch, random)
+    if size > batch.old_size:  # the first appended bytes share a page with the last old ones
+        pages.pop(batch.old_size // PAGE_SIZE, None)
+    return _restore(file, pages, size)
+
+
+def _tear_freely(file: File, batch: Batch, random: Random) -> int:
+    """Keep any of the overwritten pages, and any of the appended ones, under any size."""
+    if batch.is_atomic:
+        return _undo(file, batch) if random.random() >= _SURVIVAL_CHANCE else 0
+    size = random.choice((batch.old_size, random.randint(batch.old_size, file.size), file.size))
+    pages = _draw_lost_pages(batch, random)
+    appended = list_pages(batch.old_size, size)
+    for page in random.sample(appended, random.randint(0, min(len(appended), _MAX_HOLES))):
+        if page not in batch.old_pages:
+            pages[page] = file.read(page * PAGE_SIZE, max(0, batch.old_size - page * PAGE_SIZE))
+    return _restore(file, pages, size)
+
+
+def _draw_lost_pages(batch: Batch, random: Random) -> dict[int, bytes]:
+    return {page: old for page, old in sorted(batch.old_pages.items()) if random.random() >= _SURVIVAL_CHANCE}
+
+
+def _restore(file: File, pages: dict[int, bytes], size: int) -> int:
+    """Put back old pages and a size, and return how many bytes were changed or cut off."""
+    lost_size = _measure_data(file, size)
+    file.store.resize(file.number, size)
+    file.size = size
+    for page, old in pages.items():
+        start = page * PAGE_SIZE
+        newest = file.read(start, PAGE_SIZE)
+        restored = old.ljust(PAGE_SIZE, b"\0")[: len(newest)]
+        difference = (int.from_bytes(newest) ^ int.from_bytes(restored)).to_bytes(len(newest))
+        lost_size += len(difference) - difference.count(0)
+        file.store.write(file.number, start, restored)
+        if isinstance(old, DamagedPage) and file.flipped_bit is not None:
+            file.flipped_bit.is_present = True
+    return lost_size
+
+
+def _measure_data(file: File, start: int) -> int:
+    return sum(end - begin for begin, end in file.list_extents(start, file.size))

@@ -1,0 +1,193 @@
+"""A regular file with an undo log of the changes that are not durable yet.
+
+The backing store always has the newest content. The log is a list of batches, each of which can restore the content
+that the file had when the batch began. Appended bytes cost no memory, because the old size is enough to undo them.
+
+POSIX promises only the content before the first batch. ext4 promises more: some operations force a file's data out
+with the next commit of the journal. Those *seal* the current batch with their sequence number in the journal.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from .backing_store import BackingStore
+from .byte_ranges import ByteRanges
+from .inodes import Attributes, Inode
+
+PAGE_SIZE = 4096
+"""The unit in which writes survive or are lost: a block of ext4, whatever the machine's page size is."""
+MAX_FILE_SIZE = (1 << 44) - PAGE_SIZE  # as on ext4
+MAX_PAGES_PER_OPERATION = 8192
+"""An operation that would have to remember more pages than this is not made undoable."""
+_ZERO_PAGE = bytes(PAGE_SIZE)
+_PAGE_OVERHEAD, _BATCH_OVERHEAD = 128, 512  # generous estimates of what Python needs, in bytes
+
+
+class DamagedPage(bytes):
+    """The old content of a page that includes the flipped bit. Restoring it brings the damage back."""
+
+
+@dataclass(slots=True)
+class FlippedBit:
+    """A bit that `corruption` has flipped."""
+
+    offset: int
+    mask: int
+    is_present: bool = True
+    """Whether the newest content has it. It may also be in the undo log."""
+
+
+@dataclass(slots=True)
+class Batch:
+    """Either consecutive writes, or one change of size or hole, which is atomic."""
+
+    old_size: int
+    is_atomic: bool = False
+    old_pages: dict[int, bytes] = field(default_factory=dict)
+    """By page index. Missing bytes at the end of a page are zeros."""
+    written_after: int = 0
+    """The journal's sequence number at the latest write."""
+    sealed_by: int | None = None
+    """The sequence number whose commit makes this batch durable on ext4."""
+
+
+def list_pages(start: int, end: int) -> range:
+    """Return the indexes of the pages that a range of bytes touches."""
+    return range(start // PAGE_SIZE, (end + PAGE_SIZE - 1) // PAGE_SIZE) if start < end else range(0)
+
+
+class File(Inode):
+    """A regular file. Only `VolatileDisk` and the faults change it, since they account for its memory."""
+
+    def __init__(self, number: int, attributes: Attributes, store: BackingStore) -> None:
+        super().__init__(number, attributes)
+        store.create(number)
+        self.store = store
+        self.batches: list[Batch] = []
+        self.undo_size = 0
+        """The memory that the batches take, in bytes."""
+        self.dropped_pages: set[int] = set()
+        """Pages of the last batch that a failed sync has marked as clean."""
+        self.reserved = ByteRanges()
+        """What `fallocate` has promised. It takes no space in the backing store."""
+        self.emptied_by: int | None = None
+        """The sequence number of a truncation to zero, until the file is closed."""
+        self.flipped_bit: FlippedBit | None = None
+        self.was_written = False
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Return the newest content."""
+        return self.store.read(self.number, offset, size)
+
+    def list_extents(self, start: int, end: int) -> list[tuple[int, int]]:
+        """Return the parts of the range that are not holes."""
+        return self.store.list_extents(self.number, start, end)
+
+    def has_flipped_bit(self, start: int, end: int) -> bool:
+        """Return whether the newest content of the range includes the flipped bit."""
+        bit = self.flipped_bit
+        return bit is not None and bit.is_present and start <= bit.offset < end
+
+    def needs_space(self, start: int, end: int) -> bool:
+        """Return whether a part of the range is neither written nor reserved."""
+        return any(self.list_extents(*gap) != [gap] for gap in self.reserved.find_gaps(start, end))
+
+    def write(self, offset: int, data: bytes | memoryview, sequence: int, is_mapped: bool) -> None:
+        """Write the data. `is_mapped`: it is whole pages of a memory mapping, which include unchanged bytes."""
+        end = offset + len(data)
+        batch = self.batches[-1] if self.batches and self.batches[-1].sealed_by is None else self._begin_batch()
+        batch.written_after = sequence
+        if offset < batch.old_size:
+            self._save_pages(batch, list_pages(offset, min(end, batch.old_size)))
+        if self.dropped_pages:
+            self.dropped_pages.difference_update(list_pages(offset, end))
+        if (bit := self.flipped_bit) is not None and self.has_flipped_bit(offset, end):
+            bit.is_present = is_mapped and self.read(bit.offset, 1)[0] == data[bit.offset - offset]
+        self.store.write(self.number, offset, data)
+        if end > self.size:
+            self.size = end
+        self.was_written = True
+
+    def resize(self, size: int, sequence: int) -> bool:
+        """Change the size. Return whether that can be undone; if not, the caller must make the file durable."""
+        can_undo = self._discard(size, self.size, sequence)
+        if size < self.size:
+            self.reserved.remove(size, MAX_FILE_SIZE)
+        self.store.resize(self.number, size)
+        self.size = size
+        return can_undo
+
+    def punch_hole(self, start: int, end: int, sequence: int) -> bool:
+        """Turn a range inside the file into zeros. Return whether that can be undone, as `resize` does."""
+        can_undo = self._discard(start, end, sequence)
+        self.store.punch_hole(self.number, start, end)
+        return can_undo
+
+    def seal(self, sequence: int) -> None:
+        """Note that on ext4 the present content is durable once that sequence number is committed."""
+        if self.batches and self.batches[-1].sealed_by is None:
+            self.batches[-1].sealed_by = sequence
+            self.dropped_pages.clear()
+
+    def drop_dirty_pages(self) -> None:
+        """Do what Linux does when a sync fails: the pages stay in the cache, but no later sync writes them."""
+        if self.batches and (batch := self.batches[-1]).sealed_by is None:
+            appended = list_pages(batch.old_size, self.size)
+            if len(appended) <= MAX_PAGES_PER_OPERATION:
+                self.dropped_pages = {*batch.old_pages, *appended}
+
+    def sync(self) -> None:
+        """Make everything durable except for the dropped pages, which stay in the log."""
+        if not self.dropped_pages:
+            self.clear_log()
+            return
+        last, dropped = self.batches[-1], self.dropped_pages
+        self.clear_log()
+        batch, self.dropped_pages = self._begin_batch(), dropped
+        batch.written_after = last.written_after
+        for page in dropped:
+            old = last.old_pages[page] if page in last.old_pages else self._read_page(page)
+            self._remember(batch, page, type(old)(old[: max(0, last.old_size - page * PAGE_SIZE)]))
+
+    def clear_log(self) -> None:
+        """Make the newest content the durable one."""
+        self.batches.clear()
+        self.undo_size = 0
+        if self.dropped_pages:
+            self.dropped_pages = set()
+
+    def _begin_batch(self, *, is_atomic: bool = False) -> Batch:
+        self.batches.append(batch := Batch(self.size, is_atomic))
+        self.undo_size += _BATCH_OVERHEAD
+        return batch
+
+    def _discard(self, start: int, end: int, sequence: int) -> bool:
+        """Log an atomic change that removes the data in the range, which may be empty."""
+        self.seal(sequence)
+        batch = self._begin_batch(is_atomic=True)
+        batch.sealed_by = sequence
+        extents = [list_pages(*extent) for extent in self.list_extents(start, end)]
+        can_undo = sum(map(len, extents)) <= MAX_PAGES_PER_OPERATION
+        if can_undo:
+            for pages in extents:
+                self._save_pages(batch, pages)
+        if self.flipped_bit is not None and self.has_flipped_bit(start, end):
+            self.flipped_bit.is_present = False
+        return can_undo
+
+    def _save_pages(self, batch: Batch, pages: range) -> None:
+        for page in pages:
+            if page not in batch.old_pages:
+                self._remember(batch, page, self._read_page(page))
+
+    def _read_page(self, page: int) -> bytes:
+        start = page * PAGE_SIZE
+        content = self.store.read(self.number, start, PAGE_SIZE)
+        if self.flipped_bit is not None and self.has_flipped_bit(start, start + PAGE_SIZE):
+            return DamagedPage(content)
+        return b"" if content == _ZERO_PAGE else content
+
+    def _remember(self, batch: Batch, page: int, content: bytes) -> None:
+        batch.old_pages[page] = content
+        self.undo_size += len(content) + _PAGE_OVERHEAD
