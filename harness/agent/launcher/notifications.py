@@ -1,0 +1,92 @@
+"""Receive and answer the system calls that a seccomp filter reports (see seccomp_unotify(2))."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import select
+import struct
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+from .seccomp_filter import SystemCall
+
+# The requests and structures of <linux/seccomp.h>, which are the same on x86-64 and arm64.
+_RECEIVE, _SEND, _ID_VALID, _ADD_DESCRIPTOR, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40182103, 0x40082104
+_NOTIFICATION = struct.Struct("=QI4xiIQ6Q")
+_RESPONSE = struct.Struct("=QqiI")
+_NEW_DESCRIPTOR = struct.Struct("=QIIII")
+_ID = struct.Struct("=Q")
+_FLAG_CONTINUE = 0x1
+_FLAG_ADD_AND_SEND = 0x2
+_FLAG_WAKE_ON_SAME_CPU = 0x1
+
+
+class Listener:
+    """The daemon's end of one filter. It owns the descriptor, which stays open while a notification refers to it."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        weakref.finalize(self, os.close, descriptor)
+        with suppress(OSError):  # only faster, and new in Linux 6.6
+            fcntl.ioctl(descriptor, _SET_FLAGS, _FLAG_WAKE_ON_SAME_CPU)
+
+    def __iter__(self) -> Iterator[Notification]:
+        """Yield the reported calls until the last process that has the filter is gone."""
+        poll = select.poll()
+        poll.register(self._descriptor, select.POLLIN)
+        while not any(events & select.POLLHUP for _, events in poll.poll()):
+            buffer = bytearray(_NOTIFICATION.size)
+            if self.request(_RECEIVE, buffer):
+                identifier, thread, number, abi, instruction_pointer, *arguments = _NOTIFICATION.unpack(buffer)
+                call = SystemCall(abi, number)
+                yield Notification(self, identifier, thread, call, instruction_pointer, tuple(arguments))
+
+    def request(self, request: int, data: bytes | bytearray) -> bool:
+        """Make an ioctl about a call. Return False if a signal has interrupted the call or killed the caller."""
+        try:
+            fcntl.ioctl(self._descriptor, request, data)
+        except (FileNotFoundError, ProcessLookupError):
+            return False
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class Notification:
+    """A system call that waits for an answer. Each method returns whether the caller was still waiting."""
+
+    listener: Listener
+    identifier: int
+    thread: int
+    call: SystemCall
+    instruction_pointer: int
+    arguments: tuple[int, ...]
+
+    def is_waiting(self) -> bool:
+        """Return whether the call is unanswered, which also proves that `thread` still names the caller."""
+        return self.listener.request(_ID_VALID, _ID.pack(self.identifier))
+
+    def proceed(self) -> bool:
+        """Let the kernel carry out the call."""
+        return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, 0, 0, _FLAG_CONTINUE))
+
+    def succeed(self, result: int = 0) -> bool:
+        """End the call with a result, without carrying it out."""
+        return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, result, 0, 0))
+
+    def fail(self, error: int) -> bool:
+        """End the call with an error number, without carrying it out."""
+        return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, 0, -error, 0))
+
+    def return_descriptor(self, descriptor: int) -> bool:
+        """End the call with a copy of one of our descriptors. Raises OSError if the caller has no room for it."""
+        data = _NEW_DESCRIPTOR.pack(self.identifier, _FLAG_ADD_AND_SEND, descriptor, 0, os.O_CLOEXEC)
+        return self.listener.request(_ADD_DESCRIPTOR, data)
+
+
+def run_in_thread(function: Callable[..., object], *arguments: object) -> None:
+    """Start work that waits for another process, so that it delays no other call."""
+    threading.Thread(target=function, args=arguments, daemon=True).start()
