@@ -24,7 +24,10 @@ T = TypeVar("T")
 
 
 class Etcd(System):
-    """The system `etcd`. A serializable read is answered by the node itself, which may be behind."""
+    """The system `etcd`. A serializable read is answered by the node itself, which may be behind.
+
+    With `sync=no`, etcd never syncs its files, so a power failure loses acknowledged writes.
+    """
 
     about = "the key-value store of Kubernetes"
     workloads: ClassVar[Sequence[str]] = (
@@ -37,6 +40,7 @@ class Etcd(System):
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("linearizable", "serializable"),
         "isolation": tuple(_ISOLATION_LEVELS),
+        "sync": ("yes", "no"),
     }
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
@@ -53,6 +57,7 @@ class Etcd(System):
             *("etcd", "--name", node.name, "--data-dir", node.data, "--initial-cluster", cluster),
             *("--listen-client-urls", clients, "--advertise-client-urls", clients),
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
+            *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
         ]
 
     def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:

@@ -1,6 +1,9 @@
 """The system `postgresql`: a primary with streaming standbys, which serve reads and may be behind.
 
 There is no failover. Clients speak just enough of PostgreSQL's protocol to need no driver.
+
+With `sync=no`, a commit is acknowledged before its WAL is synced. A crash may then lose the latest commits, but it
+does not corrupt the database, since `fsync` stays on.
 """
 
 from __future__ import annotations
@@ -43,7 +46,9 @@ if [ ! -e data/PG_VERSION ]; then
     chmod 700 data
     COPY
 fi
-exec $become postgres -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c wal_keep_size=1GB
+# A power failure during a start can leave an empty lock file, which PostgreSQL asks its operator to remove.
+[ -s data/postmaster.pid ] || rm -f data/postmaster.pid
+exec $become postgres -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c wal_keep_size=1GB OPTIONS
 """
 
 _INITIALIZE = """$become initdb -D data -U postgres --locale=C --no-sync
@@ -71,6 +76,7 @@ class PostgreSQL(System):
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("primary", "standby"),
         "isolation": tuple(_ISOLATION_LEVELS),
+        "sync": ("yes", "no"),
     }
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
@@ -82,7 +88,8 @@ class PostgreSQL(System):
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
-        return {"start.sh": _START.replace("COPY", copy).replace("PORT", str(node.port))}
+        options = "-c synchronous_commit=off" if self.tuning.get("sync") == "no" else ""
+        return {"start.sh": _START.replace("COPY", copy).replace("PORT", str(node.port)).replace("OPTIONS", options)}
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         return ["sh", "start.sh"]
