@@ -1,10 +1,11 @@
 """Known-bad variants of this Raft, by which a test harness is judged. None is on unless it is requested by id.
 
-Each is a real bug that was reported somewhere, made by overriding one method of one part. Here are S, C, Q and G:
-snapshots, clients, reads and membership. The others are in `consensus_mutants`.
+Each is a real bug that was reported somewhere, made by overriding one method of one part. Here are S, C, Q, G and T:
+snapshots, clients, reads, membership and time. The others are in `consensus_mutants`.
 """
 
 from collections.abc import Callable
+from functools import cached_property
 
 from splitbrain.raft_impl.consensus_mutants import HalfRoundedDown
 from splitbrain.raft_impl.core import RaftCore
@@ -16,6 +17,7 @@ from splitbrain.raft_impl.service import Service, Waiter
 from splitbrain.raft_impl.storage.recovery import Recovered
 from splitbrain.raft_impl.storage.wal import Wal
 from splitbrain.raft_impl.types import (
+    Cas,
     Command,
     CommandOutcome,
     Configuration,
@@ -24,10 +26,12 @@ from splitbrain.raft_impl.types import (
     InstallSnapshot,
     Latest,
     OpenSession,
+    Read,
     Snapshot,
     SnapshotReply,
     State,
     Transaction,
+    Write,
 )
 
 __all__ = ["MUTANTS", "Mutant", "UnknownMutantError", "find"]
@@ -235,3 +239,33 @@ class WipedNodeKeepsName(Wal):
 class LearnersVote(RaftCore):
     def _quorum_of(self, configuration: Configuration) -> Quorum:
         return self._majority(configuration.members)
+
+
+# Time
+
+
+@mutant("T1", "of two writes to a key, the one with the later clock reading wins", "state machine safety")
+class LastTimestampWins(Register):
+    """The log is applied to a store that stamps each write with the node's clock, and keeps the newest by that stamp.
+
+    Stores with multiple versions do this unless they are given a version, which here should be the entry's index. The
+    two orders agree as long as the clock never goes back, so no other fault exposes the bug. Once it has gone back,
+    writes succeed but stay hidden behind older ones until it catches up: a leader loses acknowledged writes, and a
+    follower diverges.
+    """
+
+    @cached_property
+    def _written_ns(self) -> dict[str, int]:
+        """The timestamp of each key's value."""
+        return {}
+
+    def _change(self, command: Write | Cas | Transaction) -> CommandOutcome:
+        steps = command.steps if isinstance(command, Transaction) else (command,)
+        before = {step.key: self.read(step.key) for step in steps if not isinstance(step, Read)}
+        outcome = super()._change(command)
+        for key, previous in before.items() if outcome.error is None else ():
+            if self.clock_ns >= self._written_ns.get(key, self.clock_ns):
+                self._written_ns[key] = self.clock_ns
+            else:
+                self._registers[key] = previous
+        return outcome

@@ -21,6 +21,8 @@ class Register:
     def __init__(self, max_sessions: int = MAX_SESSIONS) -> None:
         self.applied = 0
         self.digest = 0
+        self.clock_ns = 0
+        """The latest reading of the node's clock. Only a mutant looks at it, since replicas must not."""
         self._registers: dict[str, tuple[object, int]] = {}
         self._max_sessions = max_sessions
         self._sessions = Sessions(max_sessions)

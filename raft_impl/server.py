@@ -198,6 +198,7 @@ class Server:
         if self._clock_file is not None and (change := self._clock_file.poll(now_ns)) is not None:
             self._log.event("clock", change=change)
         clock_ns = self._clock.read(now_ns)
+        self._node.note_clock(clock_ns)
         if self._ticker.is_set_back(clock_ns):
             self._node.core.lose_track_of_time()
         self._node.tick(self._ticker.due(clock_ns))

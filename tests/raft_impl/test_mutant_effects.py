@@ -264,6 +264,24 @@ def a_truncated_configuration_still_counts(parts):
     return core.configurations.latest.voters != NAMES
 
 
+def is_second_write_lost(parts, first_ns, second_ns):
+    register = parts.register()
+    for index, clock_ns in enumerate((first_ns, second_ns), 1):
+        register.clock_ns = clock_ns
+        assert register.apply(Entry(1, index, encode(Write("x", index, None, None)))).error is None
+    return register.read("x") != (2, 2)
+
+
+@effect("T1")
+def a_write_is_lost_after_the_clock_went_back(parts):
+    return is_second_write_lost(parts, first_ns=100, second_ns=99)
+
+
+@pytest.mark.parametrize(("first_ns", "second_ns"), [(100, 100), (100, 101), (-100, -99)])
+def test_t1_is_harmless_while_the_clock_does_not_go_back(first_ns, second_ns):
+    assert not is_second_write_lost(parts_of("T1"), first_ns, second_ns)
+
+
 @pytest.mark.parametrize("mutant", EFFECTS)
 def test_a_mutant_does_harm_that_the_correct_build_does_not(mutant):
     assert EFFECTS[mutant](parts_of(mutant))
