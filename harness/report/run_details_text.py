@@ -7,7 +7,9 @@ from pathlib import Path
 
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.fault_result_rows import Effect, FaultRow
+from splitbrain.harness.report.fault_evidence_text import describe_evidence
 from splitbrain.harness.report.operation_errors import render_error_lines
+from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import check_lines
 from splitbrain.harness.report.stored_runs_text import format_timestamp
 from splitbrain.harness.store import HISTORY
@@ -16,6 +18,7 @@ from splitbrain.harness.stored_runs.saved_run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6
 _MAX_DETAILS_SHOWN = 5
+_MAX_LOST_FILES_SHOWN = 4
 _KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
 
 
@@ -63,12 +66,17 @@ def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
 
 
 def _render_fault(fault: FaultRow) -> list[str]:
-    """Return the lines for one fault: what it was, the evidence for it, and its effect on clients and leaders."""
+    """Return the lines for one fault: what it was, its evidence, any lost files, and its effect on the cluster."""
     end = "" if fault.end is None else f"{fault.end:.1f}"
-    evidence = f"{'evidence' if fault.proved else 'NOT PROVEN'}: {format_evidence(fault.evidence or 'none')}"
+    evidence = f"{'evidence' if fault.proved else 'NOT PROVEN'}: {describe_evidence(fault)}"
     return [
         f"    {fault.begin:>6.1f} .. {end:>6} s  {fault.asked or fault.fault}: {fault.resolved}",
         f"{'':23}{evidence}",
+        *(
+            f"{'':25}{node}  {item.name}: {item.outcome}"
+            for node, loss in read_losses(fault).items()
+            for item in loss.list_items(_MAX_LOST_FILES_SHOWN)
+        ),
         f"{'':23}effect: {_format_effect(fault.effect)}{'; not counted: nothing was answered' * fault.unanswered}",
     ]
 
@@ -79,16 +87,6 @@ def _format_effect(effect: Effect) -> str:
     terms = dict.fromkeys(map(str, effect.terms))
     counts = ", ".join(f"{count} {kind}" for kind, count in effect.counts.items())
     return f"leader {' -> '.join(leaders)}, term {' -> '.join(terms)}; {counts}"
-
-
-def format_evidence(value: object) -> str:
-    """Return a JSON value without its punctuation: `packets_dropped n1 25, n2 31; heard 0`."""
-    if not isinstance(value, dict):
-        return f"{value:g}" if isinstance(value, float) else str(value)
-    nested = any(isinstance(inner, dict) for inner in value.values())
-    return ("; " if nested else ", ").join(
-        f"{key} {format_evidence(inner)}" for key, inner in value.items() if inner != {}
-    )
 
 
 def _render_statistics(row: Row) -> Sequence[str]:

@@ -34,6 +34,7 @@ from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
+from splitbrain.harness.report.fault_evidence_text import describe_evidence
 from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page import failure_context
 from splitbrain.harness.report.page.chart_data_types import (
@@ -65,7 +66,7 @@ from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
 from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
-from splitbrain.harness.report.run_details_text import format_evidence
+from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.failure_timeline import timeline, violation_s
 from splitbrain.harness.run.status_log import StatusSample, read_samples
@@ -90,6 +91,8 @@ _LIVE_CHECK_LIMIT_S = 2.0
 
 _MAX_FAILED_OPERATIONS = 5
 _MAX_NODES = 200
+_MAX_LOST_FILES = 10
+_MAX_LOSS_ROWS = 300
 _PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
 
 
@@ -347,7 +350,7 @@ def _build_counterexample_period(
 
 def _build_fault_period(row: FaultRow) -> FaultPeriod:
     end_ms = None if row.end is None else 1000 * row.end
-    evidence = "; ".join(filter(None, [format_evidence(row.evidence or "none"), row.trouble, row.lost]))
+    evidence = "; ".join(filter(None, [describe_evidence(row), row.trouble, row.lost]))
     return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
 
 
@@ -468,7 +471,7 @@ def _render_check(name: str, results: SavedResults, history: History, data: Page
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
-    """Return the tables of checks and of faults; none for a run without results."""
+    """Return the tables of checks, faults and lost files; none for a run without results."""
     if results is None:
         return []
     checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
@@ -479,7 +482,21 @@ def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -
     return [
         Table("Checks", ("check", "verdict", "reason"), checks),
         Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
+        _build_loss_table(results.fault_rows),
     ]
+
+
+def _build_loss_table(faults: Sequence[FaultRow]) -> Table:
+    """Return the table of what power failures lost, by node and file. The power fails when its fault ends."""
+    rows = [
+        ("" if fault.end is None else _format_seconds(1000 * fault.end), node, *item)
+        for fault in faults
+        for node, loss in read_losses(fault).items()
+        for item in loss.list_items(_MAX_LOST_FILES)
+    ]
+    if len(rows) > _MAX_LOSS_ROWS:
+        rows[_MAX_LOSS_ROWS:] = [("", "", f"({len(rows) - _MAX_LOSS_ROWS:,} more rows, from {RESULTS})", "")]
+    return Table("Lost in power failures", ("at", "node", "file or directory operation", "outcome"), rows)
 
 
 def _format_seconds(ms: float | None) -> str:
