@@ -55,14 +55,32 @@ class DiskCounts(NamedTuple):
     stalled: int = 0
 
 
+class DiskLayerState(NamedTuple):
+    """What only the disk layer knows. Its counters, and those of `DiskCounts`, begin when the cluster has formed."""
+
+    is_installed: bool = False
+    syncs: int = 0
+    writes_after_misread: int = 0
+    damage_id: str = ""
+    damage: Mapping[str, object] | None = None
+    """The report of the last power failure or corruption. `damage_id` differs for each."""
+
+
 class ClockShift(NamedTuple):
     """The offset of the clock that the node's process reads, accurate to `error_ns` in either direction.
 
-    `off_ns` is None if libfaketime is not in use, or if the process has not read the clock since the offset changed.
+    `off_ns` is None if it cannot be measured from outside, or if the process has not read the clock since it was set.
+    Only the clock layer fills the other fields, which also refer to the time since then.
     """
 
     off_ns: int | None = None
     error_ns: int = 0
+    shown: str | None = None
+    """The last wall time that the process read, in ISO 8601."""
+    time_ns: int | None = None
+    """When `off_ns` applied, by the true monotonic clock of the node's machine."""
+    wall_reads: int = 0
+    monotonic_reads: int = 0
 
 
 class Listener(NamedTuple):
@@ -86,7 +104,7 @@ class PortUse(NamedTuple):
     """If no process listens on that port: the `ADDRESS:PORT` pairs on which the node listens instead."""
 
 
-Measurement = Slowdown | CpuQuota | MemoryUse | QueueCounts | DiskCounts | ClockShift | PortUse
+Measurement = Slowdown | CpuQuota | MemoryUse | QueueCounts | DiskCounts | DiskLayerState | ClockShift | PortUse
 KINDS: Mapping[str, type[Measurement]] = {kind.__name__: kind for kind in get_args(Measurement)}
 """The measurement classes by name. Class names are part of the agent's protocol."""
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import disk_space, faketime
+from . import disk_space, faketime, fault_layers, mount_namespaces
 from .command_runner import CommandResult
 from .fault_daemons import PERIOD_S, resident_kilobytes
 from .iptables_chains import FilterCounts, Filters
@@ -74,6 +74,7 @@ class Agent:
         self._queue_number: int = options.queue_number
         self._data_directory = directory / "data"
         self._data_directory.mkdir(parents=True, exist_ok=True)
+        self._layers = fault_layers.FaultLayers(directory, self._data_directory)
         self._unit: str = options.service
         self._node = open_node_process(directory, self._unit)
         self._log_snapshot = b""
@@ -104,7 +105,7 @@ class Agent:
         if role != NO_ROLE:
             self._node = self._node if isinstance(self._node, RoleTrees) else RoleTrees(self._directory)
             process = self._node.add_role(role)
-        process.start(command, self._directory, self._directory / _LOG_FILE, variables)
+        process.start(self._layers.wrap(command), self._directory, self._directory / _LOG_FILE, variables)
 
     @property
     def _roles(self) -> Mapping[str, NodeProcess]:
@@ -159,6 +160,7 @@ class Agent:
         self._commands.kill_all(_DEADLINE_S)
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
+        self._layers.remove()
         shorten_log(self._directory / _LOG_FILE)
 
     # -- commands
@@ -167,7 +169,7 @@ class Agent:
         self, name: str, command: list[str], variables: dict[str, str], stdin: str, timeout_s: float
     ) -> None:
         """Start a command beside the node, without waiting for it. `name` is unique, so a retry starts nothing."""
-        self._commands.start(name, command, variables, stdin, timeout_s)
+        self._commands.start(name, self._layers.wrap(command), variables, stdin, timeout_s)
 
     def command_result(self, name: str) -> CommandResult | None:
         """Return the result of the command, or None while it runs."""
@@ -176,6 +178,37 @@ class Agent:
     def discard_command(self, name: str) -> None:
         """Delete the result of the command, which the harness has received."""
         self._commands.discard_result(name)
+
+    # -- disk and clock layers; see `FaultLayers`
+
+    def layer_obstacles(self, layers: list[str]) -> dict[str, str]:
+        """Return why each of these layers cannot work here, for those that cannot."""
+        return fault_layers.find_obstacles(layers, self._directory)
+
+    def install_layers(self, has_disk: bool, clock: str | None, is_machine_shared: bool, is_for_image: bool) -> None:
+        """Start the daemons of the layers. All later commands run under them."""
+        self._layers.install(has_disk, clock, is_machine_shared, is_for_image)
+
+    def share_disk(self, pid: int) -> None:
+        """Make the disk layer visible in the mount namespace of that process too."""
+        with open(f"/proc/{pid}/ns/mnt", "rb") as namespace:
+            mount_namespaces.share_mount(self._data_directory, namespace.fileno())
+
+    def call_layer(self, layer: str, method: str, arguments: Arguments) -> object:
+        """Pass an idempotent request on to the daemon of a layer."""
+        return self._layers.call(layer, method, arguments)
+
+    def sync_baseline(self) -> None:
+        """Make everything on the disk layer durable."""
+        self._layers.sync_baseline()
+
+    def damage_disk(self, request: str, method: str, arguments: Arguments) -> None:
+        """Have the disk layer lose or corrupt data. `request` is a unique id, so that a retry does nothing."""
+        self._layers.damage_disk(request, method, arguments)
+
+    def layer_problems(self) -> list[str]:
+        """Return the ways in which the layers themselves have failed."""
+        return self._layers.find_problems()
 
     # -- load
 
@@ -366,7 +399,7 @@ class Agent:
         return is_stopped and all(listener.is_stopped for listener in listeners) and not self._slow_process.state()
 
     def _measure(self, filters: FilterCounts) -> Iterator[Measurement]:
-        """Return one measurement of each kind that applies now."""
+        """Return the measurements that apply now. A later one replaces an earlier one of its kind."""
         if self._slow_process.state():
             yield Slowdown(self._sample_stopped_share())
         if memory := self._memory_process.state():
@@ -382,6 +415,7 @@ class Agent:
         # Written by the node's own file layer.
         faults = _select_fields(DiskCounts, _read_counts(self._directory / "disk.json.seen"))
         yield DiskCounts(**faults, free_bytes=disk_space.free_bytes(self._data_directory))
+        yield from self._layers.measure()
         if (self._directory / faketime.FILE).exists() and (
             variables := faketime.environment_variables(self._directory)
         ):

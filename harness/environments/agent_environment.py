@@ -43,11 +43,13 @@ from splitbrain.harness.environments.base import (
     PacketFilter,
     Pair,
 )
+from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.command_errors import describe_failure, describe_status
 from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
+from splitbrain.harness.environments.node_layers import NodeLayers
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -106,10 +108,12 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         system: System,
         disk_megabytes: int | None = None,
         clock: str = "node",
+        layers: Collection[str] = (),
     ) -> None:
         """`disk_megabytes` is the size of a tmpfs for each node's data, which a fault may fill.
 
         Without it, the node's file layer simulates a full disk. `clock` is one of `clock_option.CLOCKS`.
+        `layers` names the faults, `disk` and `clock`, that a layer beside each node has to inject.
         """
         AsyncioRuntime.__init__(self)
         Environment.__init__(self, nodes, say)
@@ -121,6 +125,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if self._uses_faketime:
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
+        self._layers = NodeLayers(self, self._call_agent, layers, clock)
+        if (reason := self.why_no_layers(system.service)) is not None:
+            for layer in layers:
+                self._layers.rule_out(layer, reason)
         self.members = Members(self, system)
         self.custom_faults = CustomFaultCalls(self, system)
         self._token = secrets.token_hex(4)
@@ -176,6 +184,8 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def find_obstacles(self) -> Mapping[Capability, str]:
         obstacles = {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
+        for layer, problem in self._layers.obstacles.items():
+            obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
         if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
             obstacles[Capability.UPGRADE] = reason
         return obstacles
@@ -473,18 +483,32 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- clocks and disks
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
-        """Write the setting to the node's clock file, or to libfaketime's, which supports only an offset."""
-        if self._uses_faketime:
+        """Pass the setting to the clock layer, or write it to libfaketime's file or the node's own clock file."""
+        if self._layers.has_clock:
+            await self._layers.set_clock(node, setting)
+        elif self._uses_faketime:
             await self._write_node_file(node, FAKETIME_FILE, clock_option.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
-        """Write the setting to the node's disk file. With a dedicated disk, `full` really fills that disk instead."""
+        """Pass the setting to the disk layer, or write it to the node's disk file. `full` fills a dedicated disk."""
+        if self._layers.has_disk:
+            await self._layers.set_disk(node, setting)
+            return
         if self._disk_megabytes is not None:
             await self._call_agent(node, "fill", full=setting.full)
             setting = replace(setting, full=False)
-        await self._write_node_file(node, self._locations[node].disk, json.dumps(asdict(setting)))
+        await self._write_node_file(node, self._locations[node].disk, json.dumps(msgspec.to_builtins(setting)))
+
+    async def sync_baseline(self) -> None:
+        await self._layers.sync_baseline()
+
+    async def find_layer_failure(self, is_final: bool = False) -> str | None:
+        return await self._layers.find_failure(is_final)
+
+    def disk_error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+        return self._layers.error_output
 
     async def _write_node_file(self, node: Node, path: str, text: str) -> None:
         """Write a file into the node's directory. Only the last component of `path` is used."""

@@ -347,7 +347,10 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
-        """Set how the node's disk behaves from the next write on, whether the node is running or not."""
+        """Set how the node's disk behaves from the next write on, whether the node is running or not.
+
+        The disk layer may kill the node to begin or end a fault. The caller starts it again.
+        """
 
     custom_faults: CustomFaultActions
     """Only set where `Capability.CUSTOM` is."""
@@ -384,6 +387,25 @@ class Machines(Runtime):
 
         Raises `UsageError` if that is impossible here, `EnvironmentFailure` if it failed.
         """
+
+    @classmethod
+    def why_no_layers(cls, service: str | None) -> str | None:
+        """Return why nodes can never have a disk or clock layer here; None if they may. `service` is the system's."""
+        return None
+
+    async def sync_baseline(self) -> None:
+        """Make the disk layer treat everything that was written so far as durable, if there is one."""
+
+    async def find_layer_failure(self, is_final: bool = False) -> str | None:
+        """Return how the disk or clock layer has failed, so that the run says nothing about the system; else None.
+
+        At the end of a run, `is_final` also asks whether the disk faults could reach the system at all.
+        """
+        return None
+
+    def disk_error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+        """Return the ranges of bytes that each node printed while the disk layer gave it errors or corrupted data."""
+        return {}
 
     @abstractmethod
     async def teardown(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import StrEnum
 
 
@@ -37,3 +38,10 @@ class Capability(StrEnum):
     """Leadership can be handed over on request."""
     UPGRADE = "upgrade"
     """Nodes can be restarted with a second version of the system."""
+
+
+LAYER_CAPABILITIES: Mapping[str, tuple[Capability, ...]] = {
+    "disk": (Capability.DISK,),
+    "clock": (Capability.CLOCK, Capability.CLOCK_RATE),
+}
+"""The faults that a layer beside the node can inject into any program, each with the capabilities that it provides."""

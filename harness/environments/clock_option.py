@@ -1,22 +1,20 @@
-"""The `--clock` option: whether the service itself or libfaketime (`agent.faketime`) implements clock faults.
+"""The `--clock` option: which clock a clock fault changes, and by what means.
+
+    node         the service's own node clock if it has one, and otherwise its wall clock, through the clock layer
+    monotonic    the same, but with the clock layer the monotonic clock also follows changes of rate
+    libfaketime  the wall clock, through a preloaded library (`agent.faketime`)
 
 libfaketime only shifts clocks: changing the rate would need a faked monotonic clock, on which programs hang.
 """
 
 from __future__ import annotations
 
-from splitbrain.harness.environments.base import Capability, ClockSetting
+from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.errors import UsageError
 
-LIBFAKETIME = "libfaketime"
+MONOTONIC, LIBFAKETIME = "monotonic", "libfaketime"
 
-CLOCKS = ("node", LIBFAKETIME)
-"""The implementations of clock faults: the service's own node clock, or a library that is preloaded into it."""
-
-
-def missing_capabilities(lacks: frozenset[Capability], clock: str) -> frozenset[Capability]:
-    """Return the capabilities in `lacks` that are still missing with this implementation of clock faults."""
-    return lacks - {Capability.CLOCK} if clock == LIBFAKETIME else lacks
+CLOCKS = ("node", MONOTONIC, LIBFAKETIME)
 
 
 def format_offset(setting: ClockSetting) -> str:

@@ -42,7 +42,14 @@ class DiskSetting(msgspec.Struct, frozen=True):
     """One bit of what the node reads is wrong."""
     stall_at: int = 0
     """If not 0, the node hangs just before this step of its syncs, counted from now."""
+    posix: bool | msgspec.UnsetType = msgspec.UNSET
+    """A power failure may lose whatever POSIX allows, and not only what ext4 may lose. Only for the disk layer."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.sync_delay_ms < float("inf"):
             raise ValueError(f"sync_delay_ms {self.sync_delay_ms}: must be 0 or more")
+
+    @property
+    def causes_errors(self) -> bool:
+        """Whether the node gets errors or wrong data from the disk, so that a correct one may stop."""
+        return self.sync_error or self.full or self.corrupt

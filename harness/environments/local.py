@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import ClassVar, TypeVar
 
@@ -55,9 +55,10 @@ class LocalEnvironment(AgentEnvironment):
         directory: Path | None = None,
         disk_megabytes: int | None = None,
         clock: str = "node",
+        layers: Collection[str] = (),
     ) -> None:
         """Nodes keep their files under `directory`, which stays; by default in a temporary one, which is removed."""
-        super().__init__(nodes, say, system, disk_megabytes, clock)
+        super().__init__(nodes, say, system, disk_megabytes, clock, layers)
         self._directory = directory
         self._scratch: ScratchDirectory | None = None
         self._disks: list[str] = []
@@ -90,6 +91,9 @@ class LocalEnvironment(AgentEnvironment):
             await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
         await gather_all(map(self._create_private_tmp, self.nodes))
         await self._connect_agents()
+        await self._layers.install()
+        if self._layers.has_disk:
+            await gather_all(map(self._share_disk, self.nodes))
         await gather_all(self._start_first_time(node) for node in self.nodes)
 
     def _require_programs(self) -> None:
@@ -166,9 +170,14 @@ class LocalEnvironment(AgentEnvironment):
         await run_program("mount", "-t", "tmpfs", "-o", options, "splitbrain", data, deadline_s=_MOUNT_TIMEOUT_S)
         self._disks.append(data)
 
+    async def _share_disk(self, node: Node) -> None:
+        """Show the node's disk layer to this process too, since an adapter may open the files of a local node."""
+        await self._call_agent(node, "share_disk", pid=os.getpid())
+        self._disks.append(self._locations[node].data)
+
     async def _unmount_disks(self) -> None:
         while self._disks:
-            await run_program("umount", self._disks.pop(), deadline_s=_MOUNT_TIMEOUT_S)
+            await asyncio.to_thread(unmount, Path(self._disks.pop()))
 
     async def _release_directories(self) -> None:
         """Close the nodes' mount namespaces, remove the aliases, and make the nodes' files removable for the user."""

@@ -15,6 +15,8 @@ from splitbrain.harness.nemesis.record import (
     RESOLVED,
     Begun,
     Continued,
+    Ended,
+    Evidence,
     FaultOutcome,
     Skipped,
     parse_outcome,
@@ -56,6 +58,12 @@ class RecordedFault(Struct, frozen=True):
         """The operation that ended the fault, or None if it is still active."""
         stop = self.stop
         return None if stop is None or stop.error is not None or isinstance(stop.outcome, Continued) else stop
+
+    @property
+    def final_evidence(self) -> Evidence | None:
+        """The evidence with which the fault ended; None if it has not."""
+        outcome = self.ended and self.ended.outcome
+        return outcome.evidence if isinstance(outcome, Ended) else None
 
     @property
     def undo_error(self) -> str | None:

@@ -78,6 +78,9 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
         except UsageError as problem:
             if custom is not None or item.partition(":")[0] in (*FAULTS, ALL):
                 problems.append(str(problem))
+    # A fault that is named beside `all` replaces the one that `all` selects.
+    named = {spec.name for spec in specs if spec.named}
+    specs = [spec for spec in specs if spec.named or spec.name not in named]
     names = [spec.name for spec in specs]
     problems += [f"--nemesis {name}: duplicate fault" for name in dict.fromkeys(names) if names.count(name) > 1]
     lasting = [spec.name for spec in specs if spec.lasting and fault_type(spec.name).takes_minority]
@@ -224,9 +227,10 @@ def _format_usage(fault: type[Fault]) -> str:
 
 def format_nemesis(specs: Sequence[NemesisSpec]) -> str:
     """Return the list that `parse_nemesis` reads back."""
-    if specs and not any(spec.named for spec in specs):
-        return f"{ALL}:{_INTERVAL}={format_number(specs[0].interval_s)}"
-    return ",".join(map(format_spec, specs)) or NONE
+    items = (
+        format_spec(spec) if spec.named else f"{ALL}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
+    )
+    return ",".join(dict.fromkeys(items)) or NONE
 
 
 def format_spec(spec: NemesisSpec) -> str:

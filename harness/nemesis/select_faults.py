@@ -56,13 +56,14 @@ def select_possible_faults(
     has_leader: bool = True,
     obstacles: Mapping[Capability, str] = MappingProxyType({}),
     has_trace: bool = True,
+    layered: Collection[Capability] = (),
 ) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
     """Return the faults that an environment supports, and the reason for each skipped fault or kind.
 
     Each fault is restricted to its supported kinds. `obstacles` gives the reason why a capability cannot be used.
     Raises `UsageError` if the user named a fault that is not possible. Faults selected by `all` get a higher `rarity`.
     Without `has_trace`, triggered faults are not possible; without `has_leader`, neither are options that refer to a
-    leader.
+    leader. `layered` has the capabilities that a layer provides, which cannot react in time for a triggered fault.
     """
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}
@@ -76,10 +77,11 @@ def select_possible_faults(
             reason = obstacles.get(Capability.LOGS, "simulated nodes write no logs; use the fault `events` there")
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
         needed = _required_capabilities(spec)
+        usable = set(capabilities).difference(layered if fault_type(spec.name).is_triggered else ())
         lacking = {
             kind: obstacles.get(capability, f"{environment} lacks {capability} here")
             for kind, capability in needed.items()
-            if capability in obstacles or capability not in capabilities
+            if capability in obstacles or capability not in usable
         }
         kinds = tuple(kind for kind in needed if kind not in lacking)
         if lacking and spec.named and (not kinds or "kind" in spec.given):

@@ -14,6 +14,7 @@ from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError, needs_linux
+from splitbrain.harness.nemesis.layered_faults import select_layers
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
@@ -64,6 +65,7 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
     # Without disk faults, a separate small disk would only risk running full.
     disk_megabytes = None if Capability.DISK in system.lacks else test.disk_megabytes
+    layers = select_layers(system, test.clock, test.nemesis)
     if test.environment == "docker":
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
@@ -76,21 +78,22 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
             subnet=test.subnet,
             clock=test.clock,
             disk_megabytes=disk_megabytes,
+            layers=layers,
         )
     if test.environment == "attach":
         from splitbrain.harness.environments.docker.attach import AttachEnvironment
         from splitbrain.harness.environments.docker.existing_containers_option import parse_container_hosts
 
-        return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system)
+        return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system, layers)
     if test.environment == "local":
         from splitbrain.harness.environments.local import LocalEnvironment
 
-        return LocalEnvironment(test.nodes, say, system, directory, disk_megabytes, test.clock)
+        return LocalEnvironment(test.nodes, say, system, directory, disk_megabytes, test.clock, layers)
     if test.environment == "ssh":
         from splitbrain.harness.environments.ssh.environment import SshEnvironment
         from splitbrain.harness.environments.ssh.hosts_option import parse_ssh_hosts
 
-        return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock)
+        return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock, layers)
     if not system.supports_simulation:
         raise _build_cannot_simulate_error(system)
     return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))

@@ -14,6 +14,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
@@ -87,6 +88,15 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
         if stall := find_first_stall(events, workload.reads, stall_limit_s):
             return _build_liveness_check(stall_violation(stall, stall_limit_s))
     return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
+
+
+def excuse_corruption(recovery: Check, events: Sequence[Event]) -> Check:
+    """Return the check of recovery, but unknown instead of invalid if a node may still have corrupted data."""
+    nodes = sorted({node for fault in recorded_faults(events) for node in list_unrepaired_nodes(fault.final_evidence)})
+    if recovery.verdict is not Verdict.INVALID or not nodes:
+        return recovery
+    cause = f"{', '.join(nodes)} wrote to the disk after reading corrupted data, and may be right to refuse to work"
+    return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}", recovery.reason)
 
 
 def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:

@@ -30,6 +30,8 @@ class Findings(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
+    - `disk_error_output`: see `Machines.disk_error_output`.
+    - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `custom_checks`: the row of each of the adapter's checks.
     """
 
@@ -49,4 +51,6 @@ class Findings(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
+    disk_error_output: Mapping[str, Sequence[tuple[int, float]]] = {}
+    layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}

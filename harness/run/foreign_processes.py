@@ -1,4 +1,4 @@
-"""Detect problems that neither the harness nor the system caused, such as stray processes and external kills.
+"""Detect problems that the system did not cause: stray processes, external kills, and failures of the fault layers.
 
 They must not be blamed on the system under test, nor let a run pass.
 """
@@ -27,6 +27,13 @@ async def watch_ports(environment: Environment) -> None:
             )
         suspected = {node for node, listeners in serving.items() if listeners}
         await environment.sleep(_POLL_S)
+
+
+async def watch_layers(environment: Environment) -> None:
+    """Poll forever, and raise `EnvironmentFailure` once the disk or clock layer has failed. Going on is pointless."""
+    while (failure := await environment.find_layer_failure()) is None:
+        await environment.sleep(_POLL_S)
+    raise EnvironmentFailure(failure)
 
 
 async def _describe_stray_listener(environment: Environment, node: Node, listeners: str) -> str:

@@ -16,7 +16,12 @@ from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares, find_last_error, is_timeout_error
-from splitbrain.harness.run.cluster_checks import add_lease_caveat, check_raft_invariants, check_recovery
+from splitbrain.harness.run.cluster_checks import (
+    add_lease_caveat,
+    check_raft_invariants,
+    check_recovery,
+    excuse_corruption,
+)
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
 from splitbrain.harness.run.findings import Findings
@@ -79,6 +84,7 @@ def judge(
     take long.
     """
     faults = fault_rows(events)
+    on_violation = on_violation if findings.layer_failure is None else lambda: None
     exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
     cluster_checks = _check_cluster(test, findings, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
@@ -94,15 +100,13 @@ def judge(
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
         checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
+    if findings.layer_failure is not None:
+        checks = _withdraw_violations(checks, findings.layer_failure)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
     operations = count_operations(events)
-    # Report the first check that has the merged verdict, unless another says why the run tested nothing.
-    first = [checks["recovery"]] if findings.failure is not None else []
-    if not operations["ok"] and is_timeout_error(find_last_error(events)):
-        first.append(checks["stats"])
-    deciding = next(check for check in (*first, *checks.values()) if check.verdict == verdict)
+    deciding = _find_deciding_check(checks, verdict, findings, events)
     return Results(
         verdict=verdict,
         reason=deciding.reason,
@@ -125,6 +129,29 @@ def judge(
     )
 
 
+def _find_deciding_check(
+    checks: Mapping[str, Check], verdict: Verdict, findings: Findings, events: Sequence[Event]
+) -> Check:
+    """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
+    first = [checks["nemesis"]] if findings.layer_failure is not None else []
+    if findings.failure is not None:
+        first.append(checks["recovery"])
+    has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
+    if not has_success and is_timeout_error(find_last_error(events)):
+        first.append(checks["stats"])
+    return next(check for check in (*first, *checks.values()) if check.verdict == verdict)
+
+
+def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dict[str, Check]:
+    """Return the checks of a run in which a fault layer failed, and may have caused any violation."""
+    withdrawn = {
+        name: Check(Verdict.UNKNOWN, f"not held against the system: {check.reason}")
+        for name, check in checks.items()
+        if check.verdict is Verdict.INVALID
+    }
+    return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
+
+
 def _check_requested_faults(test: Test, findings: Findings, faults: Sequence[FaultRow]) -> Check:
     """Return the row that says whether each fault of the test that is possible here took effect."""
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
@@ -138,12 +165,12 @@ def _check_cluster(test: Test, findings: Findings, events: Sequence[Event], exit
     policy, patterns = findings.exit_policy, findings.fatal_log_patterns
     if findings.interference is None and (external_exits := policy.find_external(exits)):
         findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
-    checks = {"recovery": check_recovery(test, findings, events)}
+    checks = {"recovery": excuse_corruption(check_recovery(test, findings, events), events)}
     # In an aborted run, seeing no exit does not show that there was none.
     if findings.exits is not None and (exits or findings.failure is None):
         checks["exits"] = check_exits(exits, policy, patterns)
     if patterns:
-        checks["log-patterns"] = check_log_patterns(patterns, findings.logs)
+        checks["log-patterns"] = check_log_patterns(patterns, findings.logs, findings.disk_error_output)
     return {**checks, **findings.custom_checks}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 
 import msgspec
 
@@ -35,23 +36,36 @@ def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> Fetche
     return FetchedLogs(run, {name: (run / name).stat().st_size if (run / name).is_file() else None for name in names})
 
 
-def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None) -> Check:
-    """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown."""
-    from splitbrain.harness.agent.node_supervisor import is_gap_marker  # simulated runs need none of its imports
+class _Match(NamedTuple):
+    """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known."""
 
+    pattern: str
+    quote: str
+    offset: int | None
+
+
+def check_log_patterns(
+    patterns: Sequence[str], logs: FetchedLogs | None, excused: Mapping[str, Sequence[tuple[int, float]]] | None = None
+) -> Check:
+    """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
+
+    `excused` has the ranges of each node's output that disk errors explain. A line of such a node that cannot be placed
+    in its output also makes the verdict unknown.
+    """
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
-    expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
     quotes: dict[str, list[str]] = {}
+    doubtful: str | None = None
     missing = [name for name, size in logs.sizes.items() if size is None]
     for name, size in logs.sizes.items():
+        ranges = (excused or {}).get(name.partition("/")[0], ())
         try:
-            for number, line in _read_lines(logs.run / name, size) if size else ():
-                for expression in expressions:
-                    if (match := expression.search(line)) is not None and not is_gap_marker(line):
-                        quoted = quotes.setdefault(expression.pattern, [])
-                        if len(quoted) < _MAX_QUOTED_LINES:
-                            quoted.append(f"{name}:{number}: {_quote(line, match.start())}")
+            for pattern, quote, offset in _find_matches(logs.run, name, size, patterns) if size else ():
+                if ranges and offset is None:
+                    doubtful = doubtful or quote
+                elif offset is None or not any(begin <= offset < end for begin, end in ranges):
+                    quoted = quotes.setdefault(pattern, [])
+                    quoted += [quote][: _MAX_QUOTED_LINES - len(quoted)]
         except OSError:
             missing.append(name)
     if quotes:
@@ -59,17 +73,34 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None) -> Che
         return failed_check(failures, is_complete=not missing)
     if missing:
         return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
-    return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern")
+    if doubtful is not None:
+        return Check(
+            Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a disk error may explain it: {doubtful}"
+        )
+    exception = ", except during disk errors" if excused else ""
+    return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
 
 
-def _read_lines(path: Path, size: int) -> Iterator[tuple[int, str]]:
-    """Yield the lines in the first `size` bytes of a file, with their numbers. Raises `OSError`."""
-    number = 1
-    with path.open("rb") as file:
-        while line := file.readline(min(size, _MAX_LINE_BYTES)):
-            yield number, line.decode(errors="replace").rstrip("\r\n")
-            size -= len(line)
-            number += line.endswith(b"\n")
+def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
+    """Yield the matches in the first `size` bytes of a log. Raises `OSError`."""
+    # Imported here, because simulated runs need none of its imports.
+    from splitbrain.harness.agent.node_supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap, is_gap_marker
+
+    expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
+    number, position, is_output = 1, 0, name.endswith("/node.log")
+    with (run / name).open("rb") as file:
+        file.seek(HEAD_BYTES)
+        gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
+        file.seek(0)
+        while data := file.readline(min(size - position, _MAX_LINE_BYTES)):
+            line = data.decode(errors="replace").rstrip("\r\n")
+            is_placed = is_output and not HEAD_BYTES <= position < gap_end
+            offset = position + (removed if position >= gap_end else 0) if is_placed else None
+            for expression in expressions:
+                if (match := expression.search(line)) is not None and not is_gap_marker(line):
+                    yield _Match(expression.pattern, f"{name}:{number}: {_quote(line, match.start())}", offset)
+            position += len(data)
+            number += data.endswith(b"\n")
 
 
 def _quote(line: str, position: int) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS, ProcessExit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import RecordedFault
 from splitbrain.harness.systems.base import System
 
@@ -144,4 +145,5 @@ def _is_during_fault(node_exit: Exit, fault: RecordedFault) -> bool:
     # A real process takes a while from the failed write to its exit.
     lag_ns = 0 if node_exit.ending.time_ns else int(_POLL_S * 1e9)
     is_over = fault.ended is not None and fault.ended.completed_ns + lag_ns < node_exit.earliest_ns
-    return fault.start.invoked_ns <= node_exit.latest_ns and not is_over
+    is_unrepaired = node_exit.node in list_unrepaired_nodes(fault.final_evidence)
+    return fault.start.invoked_ns <= node_exit.latest_ns and (is_unrepaired or not is_over)

@@ -49,6 +49,9 @@ class Ground(ABC):
     system: ClassVar[Raft] = Raft()
     """The system under test."""
 
+    layers: tuple[str, ...] = ()
+    """The layers that `make` asks for, on real nodes."""
+
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.said: list[str] = []
@@ -120,7 +123,9 @@ class LocalGround(RealGround):
 
     def make(self, system: System) -> Environment:
         self._before = socket.if_nameindex()
-        self._environment = LocalEnvironment(NODES, self.said.append, system, self.directory, DISK_MEGABYTES)
+        self._environment = LocalEnvironment(
+            NODES, self.said.append, system, self.directory, DISK_MEGABYTES, layers=self.layers
+        )
         return self._environment
 
     async def addresses(self) -> Mapping[Node, str]:
@@ -177,7 +182,9 @@ os.kill(agent, signal.SIGKILL)
 
 class DockerGround(RealGround):
     def make(self, system: System) -> Environment:
-        self._environment = DockerEnvironment(NODES, self.said.append, system, disk_megabytes=DISK_MEGABYTES)
+        self._environment = DockerEnvironment(
+            NODES, self.said.append, system, disk_megabytes=DISK_MEGABYTES, layers=self.layers
+        )
         return self._environment
 
     def _containers(self, client: DockerClient) -> dict[Node, Container]:

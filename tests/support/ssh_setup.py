@@ -26,7 +26,7 @@ class SshGround(RealGround):
     def make(self, system: Raft) -> Environment:
         self._before = {node: self._look(machine) for node, machine in self._machines.items()}
         hosts = [self._machines[node].host() for node in NODES]
-        return SshEnvironment(hosts, self.said.append, system, self._machines[NODES[0]].access())
+        return SshEnvironment(hosts, self.said.append, system, self._machines[NODES[0]].access(), layers=self.layers)
 
     async def addresses(self) -> Mapping[Node, str]:
         return {node: machine.address for node, machine in self._machines.items()}

@@ -51,10 +51,18 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     name: ClassVar[str] = "attach"
     is_formed = True
 
-    def __init__(self, hosts: Mapping[Node, str], say: Callable[[str], None], system: System) -> None:
-        super().__init__(tuple(hosts), say, system)
+    def __init__(
+        self, hosts: Mapping[Node, str], say: Callable[[str], None], system: System, layers: Collection[str] = ()
+    ) -> None:
+        super().__init__(tuple(hosts), say, system, layers=layers)
         self._hosts = hosts
         self._has_agents = False
+
+    @classmethod
+    def why_no_layers(cls, service: str | None) -> str:
+        return (
+            "it needs a program that splitbrain starts, which --env attach does not: set `image` and use --env docker"
+        )
 
     def _role_containers(self, node: Node) -> Mapping[str, str]:
         return {NO_ROLE: self._hosts[node]}

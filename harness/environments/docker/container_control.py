@@ -38,14 +38,23 @@ class NodeContainerSpec:
     labels: Mapping[str, str]
     replaces_entry_point: bool = False
     """Whether `command` begins with a program, instead of holding the arguments of the image's entry point."""
+    launcher: str | None = None
+    """The program that starts the entry point under the disk and clock layers, if the node has any."""
 
 
 def create_node_container(client: DockerClient, spec: NodeContainerSpec) -> None:
     """Create the container, with the image's own entry point, command and user where the spec has none."""
+    entry_point, arguments = (list(spec.command), []) if spec.replaces_entry_point else (None, list(spec.command))
+    if spec.launcher is not None:
+        if entry_point is None:  # the engine ignores both of the image's settings if it is given an entry point
+            settings = client.images.get(spec.image).attrs["Config"]
+            entry_point, arguments = settings.get("Entrypoint") or [], arguments or settings.get("Cmd") or []
+        entry_point = [spec.launcher, *entry_point]
     client.containers.create(
         spec.image,
-        None if spec.replaces_entry_point else list(spec.command) or None,
-        entrypoint=list(spec.command) if spec.replaces_entry_point else None,
+        arguments or None,
+        entrypoint=entry_point,
+        pid_mode=f"container:{spec.pod}" if spec.launcher else None,  # the layers must see the processes
         name=spec.name,
         labels=dict(spec.labels),
         environment=dict(spec.variables),

@@ -7,7 +7,7 @@ Everything created here is labelled with its run and its owner, and found by lab
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 VOLUME = "/var/lib/splitbrain"
 """Where a container's volume is mounted. It holds the node's data: a container's own file system may sync slowly."""
+FUSE_DEVICE = "/dev/fuse"
+NO_FUSE = f"the machine of the Docker Engine has no {FUSE_DEVICE}: run `modprobe fuse` there"
 _PERIOD_US = 100_000
 _SUBNET_IN_USE_ERRORS = ("overlaps", "already used on the host")
 """How Docker and Podman say that a subnet is not free."""
@@ -76,10 +78,13 @@ class ContainerSpec:
     """Ports of the container, each with the address of the engine's machine on which it is published."""
     may_change_users: bool = False
     """Whether it keeps the usual capabilities, because programs such as PostgreSQL refuse to run as root."""
+    capabilities: Collection[str] = ()
+    """The Linux capabilities that it gets in addition to NET_ADMIN."""
+    mounts_fuse: bool = False
 
 
 def create_container(client: DockerClient, spec: ContainerSpec) -> None:
-    """Create and start a container with the capability NET_ADMIN: enough to filter its own packets."""
+    """Create and start a container. It always has the capability NET_ADMIN, to filter its own packets."""
     from docker.types import Mount
 
     volume = Mount(target=VOLUME, source=None, labels=dict(spec.labels))
@@ -90,8 +95,10 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
         hostname=spec.hostname,
         labels=dict(spec.labels),
         cap_drop=None if spec.may_change_users else ["ALL"],
-        cap_add=["NET_ADMIN"],
-        security_opt=["no-new-privileges"],
+        cap_add=["NET_ADMIN", *sorted(spec.capabilities)],
+        devices=[FUSE_DEVICE] if spec.mounts_fuse else None,
+        # Docker's AppArmor profile forbids all mounts.
+        security_opt=["no-new-privileges", *(["apparmor=unconfined"] if spec.mounts_fuse else [])],
         network=spec.network,
         networking_config={spec.network: client.api.create_endpoint_config(ipv4_address=spec.address)},
         ports={f"{port}/tcp": (address, 0) for port, address in spec.published.items()},

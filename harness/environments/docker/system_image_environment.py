@@ -8,16 +8,19 @@ They stay until the teardown, because the node's log is made of theirs.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.fault_layers import CLOCK, DISK, LAUNCHER
 from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 from splitbrain.harness.environments import adapter_commands
+from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
+from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.docker import container_control, run_resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
@@ -28,11 +31,16 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     """Each node is like a pod of Kubernetes: the agent's container, which has the network, and the node's own."""
 
     capabilities = UnmodifiedImageEnvironment.capabilities | {Capability.CPU_QUOTA, Capability.UPGRADE}
+    _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
+        DISK: ("SYS_ADMIN", "SYS_CHROOT"),
+        CLOCK: ("SYS_PTRACE",),
+    }
     _throttled: frozenset[Node] = frozenset()
     """The nodes whose throttling has to be measured, which is slow."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base classes
         super().__init__(*arguments, **options)
+        self.capabilities |= {capability for layer in self._layers.wanted for capability in LAYER_CAPABILITIES[layer]}
         self._current: dict[Node, dict[str, str]] = {node: {} for node in self.nodes}
         self._created: dict[Node, list[str]] = {node: [] for node in self.nodes}
 
@@ -56,9 +64,20 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             await require_image(self._engine, self.say, system_image)
         await super()._create_resources(image, published_on)
 
+    async def _install_layers(self) -> None:
+        await gather_all(self._call_agent(node, "share") for node in self.nodes)
+        await self._layers.install(is_for_image=True)
+
+    def _find_launcher(self, node: Node) -> str | None:
+        """Return the path of the program that runs a command under the layers; None if the node has none."""
+        return f"{self._locations[node].directory}/{LAUNCHER}" if self._layers.has_launcher else None
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        launcher = self._find_launcher(node)
+        return await super()._execute(node, [launcher, *command] if launcher else command, stdin, timeout_s)
+
     async def _start_first_time(self, node: Node) -> None:
         """Write the node's files, run its setup commands, and create and start its containers."""
-        await self._call_agent(node, "share")
         await self._write_files(node)
         await self._run_setup_commands(node)
         await self._create_role_containers(node)
@@ -90,6 +109,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             directory=location.directory,
             labels=run_resources.run_labels(self._run_name),
             replaces_entry_point=is_setup,
+            launcher=self._find_launcher(node),
         )
         create = partial(container_control.create_node_container, spec=spec)
         await self._engine.call(f"create the container of {node}", create, ENGINE_DEADLINE_S, creates=True)

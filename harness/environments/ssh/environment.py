@@ -9,7 +9,7 @@ and survive a lost connection, after which the agent is restarted. No filter rul
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -48,9 +48,10 @@ class SshEnvironment(AgentEnvironment):
         system: System,
         access: SshAccess | None = None,
         clock: str = "node",
+        layers: Collection[str] = (),
     ) -> None:
         """Raises `UsageError` if ~/.ssh/config cannot be read."""
-        super().__init__(tuple(host.node for host in hosts), say, system, clock=clock)
+        super().__init__(tuple(host.node for host in hosts), say, system, clock=clock, layers=layers)
         self._hosts = {host.node: host for host in hosts}
         self._access = access or SshAccess()
         self._connections = {host.node: SshConnection(host, self._access, say) for host in hosts}
@@ -66,6 +67,10 @@ class SshEnvironment(AgentEnvironment):
             return missing_package(error) or str(error)
         return None
 
+    @classmethod
+    def why_no_layers(cls, service: str | None) -> str | None:
+        return service and f"it needs a program that splitbrain starts, but systemd starts {service}: define `command`"
+
     # -- setup and teardown
 
     async def setup(self) -> None:
@@ -73,6 +78,7 @@ class SshEnvironment(AgentEnvironment):
         await self._require_distinct_machines()
         await gather_all(self._prepare_machine(node) for node in self.nodes)
         await self._connect_agents()
+        await self._layers.install(is_machine_shared=True)
         await gather_all(self._start_first_time(node) for node in self.nodes)
 
     async def _require_distinct_machines(self) -> None:

@@ -50,7 +50,18 @@ class ClockSkew(Injection, frozen=True):
         readable = {node: deviation for node, deviation in deviations.items() if deviation}
         off_ms = {node: off / _MS_NS for node, (off, error) in readable.items() if abs(off) > _ERROR_FACTOR * error}
         evidence = build_node_evidence(readable, {"off_ms": off_ms})
-        return evidence and {**evidence, "rate": self._measure_rates(observed)}
+        return evidence and {**evidence, "rate": self._measure_rates(observed), **self._list_readings(observed)}
+
+    def _list_readings(self, observed: Observations) -> Evidence:
+        """Return the time that each node last read from the clock layer, and how often it has read its clocks."""
+        shifts = {node: _read_shift(observed.now, node) for node in self.nodes}
+        reads = {
+            node: {"wall": shift.wall_reads, "monotonic": shift.monotonic_reads}
+            for node, shift in shifts.items()
+            if shift.time_ns is not None
+        }
+        shown = {node: shift.shown for node, shift in shifts.items() if shift.shown is not None}
+        return {"read": shown, "reads": reads} if reads else {}
 
     def _measure_rates(self, observed: Observations) -> dict[Node, float]:
         """Return the measured rates of the clocks that should run fast or slow, if known yet."""
@@ -83,8 +94,8 @@ class ClockSkew(Injection, frozen=True):
 class ClockFault(NodeFault, frozen=True, kw_only=True):
     name = "clock"
     about = "shifts or steps the node's clock, changes its rate, or strobes it"
-    requires = "the service's node clock, or libfaketime"
-    proof = "readings of the node's clock, or a probe process's, against true time before, during and after the fault"
+    requires = "x86-64, seccomp and ptrace, unless the service has its own node clock or uses libfaketime"
+    proof = "the times that the node reads from its clock, against true time, during and after the fault"
     capability = Capability.CLOCK
     capability_by_kind = {"rate": Capability.CLOCK_RATE, "strobe": Capability.CLOCK_RATE}
     choices = {"kind": {"offset": 2, "step": 2, "rate": 4, "strobe": 1}, "target": TARGET_WEIGHTS}
@@ -142,6 +153,10 @@ def random_drift(random: Random) -> float:
     return round(math.pow(5, random.choice((-1, 1)) * random.uniform(0.06, 1)), 3)
 
 
+def _read_shift(observation: ClusterObservation, node: Node) -> ClockShift:
+    return observation.nodes[node].get(ClockShift) if node in observation.nodes else ClockShift()
+
+
 def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node: Node) -> tuple[int, int] | None:
     """Return how much the node's clock gained on true time since `before`, and the measurement error, in ns.
 
@@ -150,7 +165,7 @@ def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node
     """
     earlier, later = before.statuses.get(node), now.statuses.get(node)
     if earlier is None or later is None or earlier.clock_ns is None or later.clock_ns is None:
-        shift = now.nodes[node].get(ClockShift) if node in now.nodes else ClockShift()
+        shift = _read_shift(now, node)
         return None if shift.off_ns is None else (shift.off_ns, max(1, shift.error_ns))
     deviation_ns = (later.clock_ns - earlier.clock_ns) - (later.time_ns - earlier.time_ns)
     return deviation_ns, max(1, earlier.error_ns + later.error_ns)
@@ -158,8 +173,14 @@ def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node
 
 def _measure_rate(since: ClusterObservation, now: ClusterObservation, node: Node) -> float | None:
     """Return the rate of the node's clock between two observations; None if it is unreadable or they are too close."""
+    first, last = _read_shift(since, node), _read_shift(now, node)
+    if first.off_ns is not None and last.off_ns is not None and first.time_ns is not None and last.time_ns is not None:
+        passed_ns = last.time_ns - first.time_ns
+        return round(1 + (last.off_ns - first.off_ns) / passed_ns, 4) if passed_ns > _TOLERANCE_NS else None
     deviation = _measure_deviation(since, now, node)
-    if deviation is None:
+    if deviation is None or any(
+        node not in state.statuses or state.statuses[node].clock_ns is None for state in (since, now)
+    ):
         return None
     passed_ns = now.statuses[node].time_ns - since.statuses[node].time_ns
     return round(1 + deviation[0] / passed_ns, 4) if passed_ns > _ERROR_FACTOR * deviation[1] else None

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from random import Random
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurement_types import DiskCounts
+from splitbrain.harness.agent.measurement_types import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
 from splitbrain.harness.nemesis.evidence import build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
@@ -42,10 +43,20 @@ _STOPS_NODES = ("fail", "full", "corrupt", "fail-lose")
 _POWER_FAILURES = ("lose", "torn")
 """Syncs are slow until the power fails, or there would be little to lose."""
 
+MODEL: Final = "model"
+"""The option that says what a power failure may lose with the disk layer."""
+_MODELS = ("ext4", "posix")
+
+_UNREPAIRED: Final = "writes_after_misread"
+"""The key in evidence for the nodes that may have copied corrupted data, which restoring the bit does not repair."""
+
 _REFUSED_WRITE_TIMEOUT_NS = 800_000_000
 """How long to wait for a refused write. It is shorter than the evidence timeout of `nemesis.controller`, so that a full
 disk counts as proved even if every write still fitted.
 """
+
+_CORRUPT_START_TIMEOUT_NS = 3_000_000_000
+"""After this time, a node that has read the flipped bit and neither answers nor exits counts as refusing to start."""
 
 
 class FaultyDisks(Injection, frozen=True):
@@ -80,6 +91,9 @@ class FaultyDisks(Injection, frozen=True):
             await environment.set_disk(node, DiskSetting())
             await environment.start(node)
 
+        if self.setting.volatile and not environment.is_simulated:
+            # Real nodes take time to kill, and one that was back early would recover its data from the others.
+            await environment.on_all(self.nodes, environment.kill)
         await environment.on_all(self.nodes, repair)
 
     def evidence(self, observed: Observations) -> Evidence | None:
@@ -92,12 +106,52 @@ class FaultyDisks(Injection, frozen=True):
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
             for node in self.nodes
         )
+        if self._has_layer(observed) and self.kind == "corrupt":
+            return self._build_corruption_evidence(observed, counts)
+        if self._has_layer(observed) and self.kind in _POWER_FAILURES:
+            return {counter: counts} if counts else None  # a node that writes nothing loses power all the same
         if self.kind == "full" and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
             waited = observed.now.time_ns - observed.before.time_ns >= _REFUSED_WRITE_TIMEOUT_NS
             is_full = not any(free.values()) and (counts or waited)
             return {"free_bytes": free, counter: counts} if is_full else None
         return build_node_evidence(self.nodes, {counter: counts})
+
+    def undo_evidence(self, observed: Observations) -> Evidence:
+        """Return what the disk layer has lost in a power failure, or which nodes may have spread a corruption."""
+        if not self._has_layer(observed):
+            return {}
+        if self.setting.volatile:
+            return {"lost": self._collect_damage(observed)}
+        unrepaired = nonzero_counts(
+            (node, observed.increase(node, lambda observation: observation.get(DiskLayerState).writes_after_misread))
+            for node in self.nodes
+        )
+        return {_UNREPAIRED: unrepaired} if self.kind == "corrupt" and unrepaired else {}
+
+    def _has_layer(self, observed: Observations) -> bool:
+        return any(observation.get(DiskLayerState).is_installed for observation in observed.before.nodes.values())
+
+    def _build_corruption_evidence(self, observed: Observations, misread: Mapping[Node, int]) -> Evidence | None:
+        """Return the flipped bit of the nodes that have tried to start since, even without reading it."""
+        now = observed.now
+        has_waited = now.time_ns - observed.before.time_ns >= _CORRUPT_START_TIMEOUT_NS
+        corrupted = {
+            node: report
+            for node, report in self._collect_damage(observed).items()
+            if node in now.statuses or now.nodes[node].pid is None or (node in misread and has_waited)
+        }
+        evidence = build_node_evidence(self.nodes, {"corrupted": corrupted})
+        return evidence and {**evidence, "misread": misread}
+
+    def _collect_damage(self, observed: Observations) -> dict[Node, Mapping[str, object]]:
+        """Return the reports that the nodes' disk layers have made since the fault began."""
+        reports = {}
+        for node in self.nodes:
+            before, now = (state.nodes[node].get(DiskLayerState) for state in (observed.before, observed.now))
+            if now.damage is not None and now.damage_id != before.damage_id:
+                reports[node] = now.damage
+        return reports
 
     def remains(self, observed: Observations) -> str | None:
         full = [node for node, free in self._free_bytes(observed).items() if free == 0]
@@ -112,11 +166,12 @@ class FaultyDisks(Injection, frozen=True):
 class DiskFault(NodeFault, frozen=True, kw_only=True):
     name = "disk"
     about = "slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes"
-    requires = "the service's file layer; for `full`, where possible, a tmpfs for each node"
-    proof = "the file layer's counts of delayed, failed, refused, withheld or corrupted operations; no free space"
+    requires = "FUSE and seccomp, unless the service has its own file layer"
+    proof = "counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space"
     capability = Capability.DISK
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}
+    text_parameters = {MODEL: "posix"}
     kind_by_parameter = {"delay": "slow"}
     injection = FaultyDisks
     # A node whose disk fails exits, and losing writes means killing it.
@@ -125,10 +180,15 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
 
     kind: str
     delay: float | None = None
+    model: Literal["ext4", "posix"] = "ext4"
 
     @classmethod
     def find_conflict(cls, request: Mapping[str, object]) -> str | None:
         """Return an error message if the options conflict. Power failures accept `delay`, as they also slow fsync."""
+        if request.get(MODEL, _MODELS[0]) not in _MODELS:
+            return f"{MODEL} must be {' or '.join(_MODELS)}"
+        if MODEL in request and not _KINDS[str(request.get("kind", "lose"))].volatile:
+            return f"{MODEL} is a parameter of power failures, not of {request['kind']}"
         return None if request.get("kind") in _POWER_FAILURES else super().find_conflict(request)
 
     @classmethod
@@ -143,12 +203,35 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         setting = _KINDS[self.kind]
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)
+        if self.model == "posix" and setting.volatile:
+            setting = replace(setting, posix=True)
         # A fault on a disk that receives no writes could not be proved.
-        nodes = choose_nodes(self.target, view.only_with_leader, random)
+        nodes = choose_nodes(self.target, self._exclude_idle_disks(view.only_with_leader), random)
         if self.kind in _STOPS_NODES:
             # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
             nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
         return FaultyDisks(nodes, self.kind, setting)
+
+    def _exclude_idle_disks(self, view: ClusterView) -> ClusterView:
+        """Return the view without the nodes whose disk layer has seen none of the operations that the fault acts on.
+
+        A proxy or an arbiter may never write. The view is unchanged if all nodes are like that, or if all lose power.
+        """
+        nodes = view.now.nodes
+        if self.kind in _POWER_FAILURES and self.target == "all":
+            return view
+        layered = {node: state for node in nodes if (state := nodes[node].get(DiskLayerState)).is_installed}
+        needs_syncs = _COUNTERS[self.kind] in ("delayed", "failed")
+        idle = [
+            node for node in layered if not (layered[node].syncs if needs_syncs else nodes[node].get(DiskCounts).held)
+        ]
+        return view if len(idle) == len(nodes) else view.without(idle)
+
+
+def list_unrepaired_nodes(evidence: Evidence | None) -> list[Node]:
+    """Return the nodes that may still have corrupted data after the fault with this evidence has ended."""
+    nodes = (evidence or {}).get(_UNREPAIRED)
+    return list(map(str, nodes)) if isinstance(nodes, Mapping) else []
 
 
 def _sample_at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:

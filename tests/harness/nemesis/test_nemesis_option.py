@@ -105,7 +105,7 @@ def test_a_list_is_read():
         ("packets:delay=50ms:loss=20%:lasting", ["any cluster must tolerate"]),
         ("clock:lasting", ["any cluster must tolerate"]),
         ("kill:one:lasting,pause:one:lasting", ["only one of kill, pause can be lasting"]),
-        ("kill,all", ["kill", "duplicate fault"]),
+        ("all,all", ["kill", "duplicate fault"]),
     ],
 )
 def test_an_error_is_one_line_that_says_what_would_be_right(text, words):

@@ -117,6 +117,22 @@ def test_each_matching_pattern_has_its_own_signature(tmp_path):
     assert [found.rule for found in all_signatures("", check)] == [r"a line matches page \d$", "a line matches panic"]
 
 
+def test_a_line_that_was_printed_during_a_disk_error_does_not_count(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ready\npanic: EIO\nready\n", n2=b"ready\n")
+    verdicts = [
+        check_log_patterns(["panic"], logs, excused).verdict
+        for excused in ({"n1": [(6, 17)]}, {"n1": [(0, 6), (17, 23)]}, {"n2": [(6, 17)]})
+    ]
+    assert verdicts == [Verdict.VALID, Verdict.INVALID, Verdict.INVALID]
+
+
+def test_a_line_in_another_file_of_a_node_with_disk_errors_makes_the_verdict_unknown(tmp_path):
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "db.log").write_text("panic: EIO\n")
+    logs = measure_logs(tmp_path, ["n1"], ["db.log"])
+    assert check_log_patterns(["panic"], logs, {"n1": [(0, 1)]}).verdict is Verdict.UNKNOWN
+
+
 def test_a_missing_log_makes_the_verdict_unknown(tmp_path):
     check = check_log_patterns(["panic"], write_logs(tmp_path, n1=b""))
     assert check.verdict is Verdict.UNKNOWN

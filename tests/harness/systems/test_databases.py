@@ -77,20 +77,10 @@ def test_libfaketime_shifts_the_clock_of_a_database(env, system, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("clock", "reason"),
-    sweep(
-        [
-            ("libfaketime", "n1: the program is written in Go"),
-            ("node", "etcd has no clock to set: try --clock libfaketime"),
-        ],
-        few=1,
-    ),
-)
-def test_a_clock_that_cannot_be_shifted_is_reported_with_the_reason(clock, reason, tmp_path):
-    done = start("etcd", "local", tmp_path / "run", "--clock", clock, "--nemesis", "clock")
+def test_libfaketime_refuses_a_go_program_with_the_reason(tmp_path):
+    done = start("etcd", "local", tmp_path / "run", "--clock", "libfaketime", "--nemesis", "clock")
     assert done.returncode == 254
-    assert f"clock:interval=5: not possible: {reason}" in done.stderr
+    assert "clock:interval=5: not possible: n1: the program is written in Go" in done.stderr
 
 
 @pytest.mark.slow

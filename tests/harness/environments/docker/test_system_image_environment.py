@@ -6,14 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.measurement_types import CpuQuota, QueueCounts
+from splitbrain.harness.agent.measurement_types import ClockShift, CpuQuota, QueueCounts
 from splitbrain.harness.agent.packet_scheduler import Traffic
-from splitbrain.harness.environments.base import Capability, NodeObservation
+from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, NodeObservation
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
-from support.leftovers import things_labelled
+from support.layers import require_layers
+from support.leftovers import on_engine, things_labelled
 
 pytestmark = pytest.mark.docker
 
@@ -96,6 +97,41 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
     environment.run(main)
     assert things_labelled({RUN_LABEL: environment._run_name}) == []
     assert {Capability.SLOW, Capability.CLOCK, Capability.DISK}.isdisjoint(environment.capabilities)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("layer", "added"), [("disk", ["SYS_ADMIN", "SYS_CHROOT"]), ("clock", ["SYS_PTRACE"])])
+def test_a_layer_reaches_a_static_program_and_only_the_agent_gets_capabilities(scratch_image, layer, added) -> None:
+    require_layers(layer)
+    environment = PodEnvironment(("n1",), print, StaticGossip(), layers=[layer])
+
+    def list_capabilities(client):
+        containers = client.containers.list(filters={"label": f"{RUN_LABEL}={environment._run_name}"})
+        return sorted(container.attrs["HostConfig"]["CapAdd"] or [] for container in containers)
+
+    async def main() -> None:
+        try:
+            await environment.setup()
+            assert on_engine(list_capabilities) == [[], ["NET_ADMIN", *added]]
+            await hear(environment, {"n1": ""})
+            if layer == "clock":
+                await environment.set_clock("n1", ClockSetting(offset_ms=-5000))
+            else:
+                await environment.set_disk("n1", DiskSetting(volatile=True))
+                await environment.set_disk("n1", DiskSetting())
+            assert await environment.kill("n1") == (layer == "clock")
+            await environment.start("n1")
+            await hear(environment, {"n1": ""})
+            observation = await environment.observe("n1")
+            assert observation.get(ClockShift).off_ns == (-5 * 10**9 if layer == "clock" else None)
+            mounts = Path(f"/proc/{observation.pid}/mounts").read_text()
+            assert (f"{environment.location('n1').data} fuse" in mounts) == (layer == "disk")
+            assert await environment.find_layer_failure() is None
+        finally:
+            await environment.teardown()
+
+    environment.run(main)
+    assert things_labelled({RUN_LABEL: environment._run_name}) == []
 
 
 def test_a_missing_image_is_reported_in_one_line() -> None:

@@ -1,0 +1,172 @@
+"""The disk and clock layers of a run's nodes, which inject these faults into programs that have no support for them.
+
+The layers themselves are daemons beside each node; see `agent.fault_layers`.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Awaitable, Collection, Mapping, Sequence
+from typing import Protocol
+
+import msgspec
+from msgspec.structs import asdict
+
+from splitbrain.harness.agent.fault_layers import CLOCK, DISK
+from splitbrain.harness.agent.measurement_types import DiskLayerState
+from splitbrain.harness.environments.asyncio_helpers import gather_all
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node
+from splitbrain.harness.environments.clock_option import MONOTONIC
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import short
+
+_RESUME_S = 1.0
+"""How long a node gets to resume syncing after its syncs have failed, before it is restarted."""
+
+_NOTHING_WRITTEN = (
+    "no node wrote anything under node.data, so disk faults cannot reach the system: make it keep its data there"
+)
+
+
+class AgentCall(Protocol):
+    def __call__(self, node: Node, verb: str, **arguments: object) -> Awaitable[object]: ...
+
+
+class NodeLayers:
+    """The layers of an environment's nodes. `wanted` names those that the run needs, and that may be possible."""
+
+    def __init__(self, environment: Environment, call_agent: AgentCall, wanted: Collection[str], clock: str) -> None:
+        self.wanted = frozenset(wanted)
+        self.obstacles: dict[str, str] = {}
+        """Why each of the layers that cannot work here has been ruled out."""
+        self._environment = environment
+        self._call_agent = call_agent
+        self._clock = MONOTONIC if clock == MONOTONIC else "wall"
+        self._installed: frozenset[str] = frozenset()
+        self._disks: dict[Node, DiskSetting] = {}
+        self._error_output: dict[Node, list[tuple[int, float]]] = {}
+
+    @property
+    def has_disk(self) -> bool:
+        return DISK in self._installed
+
+    @property
+    def has_clock(self) -> bool:
+        return CLOCK in self._installed
+
+    @property
+    def has_launcher(self) -> bool:
+        """Whether programs must be started through the launcher, which either layer needs."""
+        return bool(self._installed)
+
+    def rule_out(self, layer: str, reason: str) -> None:
+        """Do without the layer. If the user has named its fault, the reason becomes an error."""
+        self.wanted -= {layer}
+        self.obstacles.setdefault(layer, reason)
+
+    async def install(self, *, is_machine_shared: bool = False, is_for_image: bool = False) -> None:
+        """Install the wanted layers that work on all nodes. See `FaultLayers.install` for the arguments."""
+        nodes, layers = self._environment.nodes, sorted(self.wanted)
+        if not layers:
+            return
+        replies = await gather_all(self._call_agent(node, "layer_obstacles", layers=layers) for node in nodes)
+        for node, obstacles in zip(nodes, msgspec.convert(replies, list[dict[str, str]]), strict=True):
+            for layer, reason in obstacles.items():
+                self.rule_out(layer, f"{node}: {reason}")
+        if self.wanted:
+            layout = {"is_machine_shared": is_machine_shared, "is_for_image": is_for_image}
+            arguments = {"has_disk": DISK in self.wanted, "clock": self._clock if CLOCK in self.wanted else None}
+            await gather_all(self._call_agent(node, "install_layers", **arguments, **layout) for node in nodes)
+            self._installed = self.wanted
+
+    async def _call(self, node: Node, layer: str, verb: str, **arguments: object) -> object:
+        return await self._call_agent(node, "call_layer", layer=layer, method=verb, arguments=arguments)
+
+    async def set_clock(self, node: Node, setting: ClockSetting) -> None:
+        await self._call(node, CLOCK, "set_clock", **asdict(setting))
+
+    # -- disks
+
+    async def sync_baseline(self) -> None:
+        """Make everything that the nodes have written so far durable."""
+        if self.has_disk:
+            await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
+
+    async def set_disk(self, node: Node, setting: DiskSetting) -> None:
+        """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it."""
+        await self._repair_disk(node)
+        if setting == DiskSetting():
+            return
+        self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
+        if setting.causes_errors:
+            begin = (await self._environment.sample_process(node)).log_bytes
+            self._error_output.setdefault(node, []).append((begin, math.inf))
+        await self._set_faults(node, setting)
+        if setting.corrupt:
+            await self._kill_and_damage(node, "corrupt")
+
+    async def _repair_disk(self, node: Node) -> None:
+        """End the disk's fault, if it has one. For a volatile disk, this is when the power fails."""
+        setting = self._disks.get(node, DiskSetting())
+        if setting == DiskSetting():
+            return
+        if setting.volatile:
+            await self._kill_and_damage(node, "lose_power", torn=setting.torn, posix=setting.posix is True)
+        await self._set_faults(node, DiskSetting())
+        # Many correct programs stay read-only after a disk error, until an operator restarts them.
+        if setting.causes_errors and not (setting.sync_error and await self._resumes_syncing(node)):
+            await self._environment.kill(node)
+            await self._call(node, DISK, "repair" if setting.corrupt else "keep_failed_writes")
+        if setting.causes_errors:
+            await self._close_error_output(node, setting)
+        self._disks[node] = DiskSetting()
+
+    async def _set_faults(self, node: Node, setting: DiskSetting) -> None:
+        faults = {"sync_delay_ms": setting.sync_delay_ms, "sync_error": setting.sync_error, "full": setting.full}
+        await self._call(node, DISK, "set_faults", **faults)
+
+    async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
+        await self._environment.kill(node)
+        arguments["seed"] = secrets.randbits(32)
+        await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
+
+    async def _resumes_syncing(self, node: Node) -> bool:
+        """Return whether the node carries on by itself. It is then responsible for the writes that had failed."""
+        if not await self._environment.is_running(node):
+            return False
+        before = await self._read_state(node)
+        await self._environment.sleep(_RESUME_S)
+        return (await self._read_state(node)).syncs > before.syncs and await self._environment.is_running(node)
+
+    async def _read_state(self, node: Node) -> DiskLayerState:
+        return (await self._environment.observe(node)).get(DiskLayerState)
+
+    async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
+        """End the node's last range in `error_output`, unless it may have copied corrupted data."""
+        if not (setting.corrupt and (await self._read_state(node)).writes_after_misread):
+            begin, _ = self._error_output[node][-1]
+            self._error_output[node][-1] = (begin, (await self._environment.sample_process(node)).log_bytes)
+
+    @property
+    def error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+        """The ranges of bytes that each node printed while its disk returned errors or corrupted data."""
+        return self._error_output
+
+    # -- failures of the layers
+
+    async def find_failure(self, is_final: bool) -> str | None:
+        """See `Machines.find_layer_failure`."""
+        nodes = self._environment.nodes if self._installed else ()
+        try:
+            replies = await gather_all(self._call_agent(node, "layer_problems") for node in nodes)
+            for node, problems in zip(nodes, msgspec.convert(replies, list[list[str]]), strict=True):
+                if problems:
+                    return f"{node}: {short(problems[0], 300)}"
+            if is_final and self._disks:
+                counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in nodes)
+                if not any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]])):
+                    return _NOTHING_WRITTEN
+        except EnvironmentFailure as failure:
+            return f"the fault layers could not be checked: {failure}"
+        return None

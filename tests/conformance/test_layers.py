@@ -1,0 +1,47 @@
+"""The disk and clock layers behave the same in every environment in which the agent starts the nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.agent.measurement_types import ClockShift, DiskLayerState
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment
+from support.environment_setup import FOR_AGENTS, RealGround, run_on_cluster
+from support.gossip import Gossip
+from support.layers import require_layers
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("ground", FOR_AGENTS[1:], indirect=True)]
+
+DAY_S = 86_400
+
+
+def test_power_fails_and_the_clock_steps_on_one_node_even_after_the_loss_of_its_agent(ground: RealGround) -> None:
+    require_layers("disk", "clock")
+    ground.layers = ("disk", "clock")
+
+    async def scenario(environment: Environment) -> None:
+        async def run(node: str, script: str) -> str:
+            return (await asyncio.to_thread(environment.location(node).run, script)).stdout
+
+        await environment.set_clock("n1", ClockSetting(offset_ms=DAY_S * 1000))
+        await environment.set_disk("n1", DiskSetting(volatile=True))
+        await ground.kill_agent("n1")
+        for node in ("n1", "n2"):
+            await run(node, "echo synced >data/file; sync; echo unsynced >>data/file")
+        await environment.set_disk("n1", DiskSetting())
+        assert not await environment.is_running("n1")
+        await environment.start("n1")
+        assert [await run(node, "cat data/file") for node in ("n1", "n2")] == ["synced\n", "synced\nunsynced\n"]
+        days = [round((int(await run(node, "date +%s")) - time.time()) / DAY_S) for node in ("n1", "n2")]
+        assert days == [1, 0]
+        observation = await environment.observe("n1")
+        assert observation.get(DiskLayerState).damage["files"] == {"file": len("unsynced\n")}
+        assert observation.get(ClockShift).off_ns == DAY_S * 10**9
+        assert await environment.find_layer_failure(is_final=True) is None
+
+    run_on_cluster(ground, Gossip(), scenario)
+    assert str(ground.directory) not in Path("/proc/self/mounts").read_text()
