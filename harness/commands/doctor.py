@@ -11,14 +11,15 @@ import os
 import platform
 import shutil
 import subprocess
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+from splitbrain.harness.agent import fault_layers
 from splitbrain.harness.agent.faketime import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
@@ -26,7 +27,7 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
-from splitbrain.harness.environments.docker.run_resources import run_labels
+from splitbrain.harness.environments.docker.run_resources import FUSE_DEVICE, NO_FUSE, run_labels
 from splitbrain.harness.environments.user_namespace import open_user_namespace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import choose_environment
@@ -78,8 +79,9 @@ def doctor_command(
     """
     findings = [_diagnose(check) for check in CHECKS]
     reasons = {name: choose_environment.why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
+    no_layers = {name: reason for name in ENVIRONMENTS if (reason := ENVIRONMENTS[name].why_no_layers(None))}
     if as_json:
-        Terminal(as_json).document({"environments": reasons, "checks": findings})
+        Terminal(as_json).document({"environments": reasons, "checks": findings, "no_layers": no_layers})
         return
     terminal = Terminal()
     rows = [
@@ -89,6 +91,7 @@ def doctor_command(
     terminal.table(titles, rows, colours={"yes": "green", "no": "yellow"}, piped_width=_PIPED_WIDTH)
     terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
     terminal.lines(f"{name}: {f'no: {reason}' if reason else 'yes'}" for name, reason in reasons.items())
+    terminal.lines(f"--nemesis disk or clock with --env {name}: {reason}" for name, reason in no_layers.items())
     selected, _ = choose_environment.choose("auto")
     terminal.lines([f"splitbrain run --env auto uses {selected}"])
 
@@ -178,11 +181,12 @@ def _probe_debootstrap() -> str:
     return path
 
 
-def _probe_fuse() -> str:
-    """Return the path of the FUSE device. Raises `Missing` if there is none."""
-    if not Path("/dev/fuse").exists():
-        raise Missing("no /dev/fuse")
-    return "/dev/fuse"
+def _probe_layer(layer: str) -> str:
+    """Try the layer in namespaces like those of a local node. Raises `Missing` with the reason that a run gives."""
+    script = f"from {fault_layers.__name__} import find_obstacles; exit(find_obstacles([{layer!r}]).get({layer!r}))"
+    namespaces = ("--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
+    _probe_program("unshare", *namespaces, sys.executable, "-P", "-c", script)
+    return "works"
 
 
 def _probe_free_disk() -> str:
@@ -225,22 +229,43 @@ def _find_node_image(client: DockerClient) -> str:
     raise Missing("not built yet")
 
 
-def _probe_net_admin() -> str:
-    """Run iptables in a container with NET_ADMIN, and return a confirmation. Raises if that fails."""
+def _run_in_container(command: list[str], capabilities: Sequence[str] = (), devices: Sequence[str] = ()) -> None:
+    """Run the command in a container of the node image, with only these capabilities and devices, or raise."""
 
     def ask(client: DockerClient) -> str:
-        client.containers.run(
-            _find_node_image(client),
-            ["iptables", "-w", "-S"],
-            remove=True,
+        labels = run_labels(f"splitbrain-doctor-{os.getpid()}")
+        image = _find_node_image(client)
+        container = client.containers.create(
+            image,
+            command,
             cap_drop=["ALL"],
-            cap_add=["NET_ADMIN"],
+            cap_add=[*capabilities],
+            devices=[*devices],
             network_mode="none",
-            labels=run_labels(f"splitbrain-doctor-{os.getpid()}"),
+            labels=labels,
         )
-        return "iptables works in a container"
+        try:
+            container.start()
+            status = container.wait()["StatusCode"]
+            return (container.logs().decode(errors="replace").strip() or f"exit status {status}") if status else ""
+        finally:
+            container.remove(force=True)
 
-    return _query_engine("run iptables in a container", ask)
+    if output := _query_engine(f"run {command[0]} in a container", ask):
+        raise Missing(output.splitlines()[-1])
+
+
+def _probe_net_admin() -> str:
+    _run_in_container(["iptables", "-w", "-S"], capabilities=["NET_ADMIN"])
+    return "iptables works in a container"
+
+
+def _probe_fuse_in_containers() -> str:
+    try:
+        _run_in_container(["true"], devices=[FUSE_DEVICE])
+    except EnvironmentFailure as failure:
+        raise Missing(NO_FUSE if FUSE_DEVICE in str(failure) else str(failure)) from failure
+    return FUSE_DEVICE
 
 
 CHECKS = (
@@ -282,8 +307,24 @@ CHECKS = (
     Requirement(
         "packet copies", "--nemesis packets:duplicate", "a kernel with xt_TEE", partial(_probe_iptables_rule, COPY_RULE)
     ),
-    Requirement("FUSE", "LazyFS, for faulty disks of other systems", "a kernel with FUSE", _probe_fuse),
-    Requirement("LazyFS", "faulty disks of other systems", "build it from source", partial(_probe_program, "lazyfs")),
+    Requirement(
+        "FUSE",
+        "--nemesis disk for any program with --env local",
+        f"a kernel with FUSE and seccomp, and access to {FUSE_DEVICE}",
+        partial(_probe_layer, fault_layers.DISK),
+    ),
+    Requirement(
+        "FUSE in containers",
+        "--nemesis disk for any program with --env docker",
+        "a kernel with FUSE; checked once the image exists",
+        _probe_fuse_in_containers,
+    ),
+    Requirement(
+        "clock layer",
+        "--nemesis clock for any program with --env local",
+        "an x86-64 machine that allows seccomp and ptrace, or use --clock libfaketime",
+        partial(_probe_layer, fault_layers.CLOCK),
+    ),
     Requirement(
         "ssh",
         "the agent and configuration for --env ssh",
