@@ -49,7 +49,7 @@ def main() -> None:
         daemon = Daemon(data)
     except OSError as error:
         sys.exit(f"the disk layer cannot cover {data}: {error}")
-    for loop in (daemon.serve_kernel, daemon.run_timers):
+    for loop in daemon.list_loops():
         threading.Thread(target=_run_or_crash, args=(daemon, loop), daemon=True).start()
     _run_or_crash(daemon, partial(_serve_agent, daemon, socket_path))
     os._exit(0)  # the other threads never end

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
+import threading
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
+from queue import SimpleQueue
 from struct import Struct
 from typing import Any
 
@@ -14,7 +16,7 @@ from .inodes import RefusedError
 from .protocol import IN_HEADER, OUT_HEADER
 
 _BUFFER_SIZE = protocol.MAX_WRITE_SIZE + 4096  # the headers need some room too
-_NO_PAGES, _FROM_START, _TO_END = -1, 0, 0
+_NO_PAGES, _TO_END = -1, 0  # as the offset and as the size of an invalidation
 
 
 class Request:
@@ -48,8 +50,9 @@ class Connection:
 
     def __init__(self, device: int) -> None:
         self._device = device
-        self.is_waiting_for_kernel = False
-        """Whether a thread is in a notification that ends only when requests are answered or aborted."""
+        self._evictions: SimpleQueue[tuple[int, int, int]] = SimpleQueue()
+        self.waiting_threads: set[int] = set()
+        """Those in a notification that ends only when requests are answered or aborted."""
 
     def serve(self, handlers: Mapping[int, Handler], lock: AbstractContextManager[object]) -> None:
         """Handle requests, each with the lock held, until the file system is unmounted."""
@@ -85,9 +88,18 @@ class Connection:
         """Have the kernel ask for the attributes of an inode again."""
         self._notify(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, _NO_PAGES, _TO_END))
 
-    def evict_pages(self, node_id: int) -> None:
+    def evict_pages(self, node_id: int, offset: int = 0, size: int = _TO_END) -> None:
         """Empty the page cache of a file, and return once its dirty pages are written. Do not hold the lock."""
-        self._notify_and_wait(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, _FROM_START, _TO_END))
+        self._notify_and_wait(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, offset, size))
+
+    def evict_pages_soon(self, node_id: int, offset: int, size: int) -> None:
+        """Leave that to `run_evictions`. A handler must not wait for it, since its own request may lock a page."""
+        self._evictions.put((node_id, offset, size))
+
+    def run_evictions(self) -> None:
+        """Evict the pages that handlers ask for, for ever."""
+        while True:
+            self.evict_pages(*self._evictions.get())
 
     def invalidate_name(self, node_id: int, name: bytes) -> None:
         """Have the kernel forget a directory's entry, with everything below it. Do not hold the lock."""
@@ -95,11 +107,11 @@ class Connection:
         self._notify_and_wait(protocol.NOTIFY_INVAL_ENTRY, body)
 
     def _notify_and_wait(self, code: int, body: bytes) -> None:
-        self.is_waiting_for_kernel = True
+        self.waiting_threads.add(threading.get_ident())
         try:
             self._notify(code, body)
         finally:
-            self.is_waiting_for_kernel = False
+            self.waiting_threads.remove(threading.get_ident())
 
     def _notify(self, code: int, body: bytes) -> None:
         with suppress(FileNotFoundError):  # the kernel has nothing of it in its cache

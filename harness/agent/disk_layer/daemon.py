@@ -1,13 +1,13 @@
 """The mounted layer, and the verbs with which the agent controls it.
 
-Three threads share one lock: one answers the kernel, one runs the timers, and one answers the agent.
+One lock protects the disk. The main thread answers the agent, and each of `list_loops` has a thread of its own.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
@@ -45,20 +45,19 @@ class Daemon:
         self._has_synced_all = False
         self.is_stopped = False
 
-    def serve_kernel(self) -> None:
-        """Answer the kernel until `stop`."""
+    def list_loops(self) -> list[Callable[[], None]]:
+        """Return the functions that must run in the background until the process exits."""
+        return [self._serve_kernel, self._syncs.run_timers, self._connection.run_evictions]
+
+    def _serve_kernel(self) -> None:
         handlers = build_handlers(self._disk, self._ids, self._faults, self._connection, self._syncs)
         self._connection.serve(handlers, self._lock)
         if not self.is_stopped:
             raise ConnectionAbortedError(f"another process has unmounted {self._path}")
 
-    def run_timers(self) -> None:
-        """Complete delayed syncs and write back old changes, for ever."""
-        self._syncs.run_timers()
-
     def prepare_to_crash(self) -> None:
         """Free a thread that waits in the kernel for an answer from this process. It would never let it exit."""
-        if self._connection.is_waiting_for_kernel:
+        if self._connection.waiting_threads:
             abort_requests(self._path)
 
     # -- verbs

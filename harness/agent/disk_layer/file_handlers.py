@@ -67,6 +67,8 @@ class FileHandlers:
         is_mapped = write_flags & WRITE_CACHE != 0
         # A store into a mapping succeeded long ago. To refuse it now would lose data without telling anybody.
         if self._faults.is_full and not is_mapped and file.needs_space(offset, offset + size):
+            # The kernel has already copied the data into its cache, and newer versions leave it there after an error.
+            self._connection.evict_pages_soon(request.node_id, offset, size)
             self._faults.require_space()
         self._disk.write(file, offset, request.body[WRITE_IN.size : WRITE_IN.size + size], is_mapped)
         self._faults.count_write()
