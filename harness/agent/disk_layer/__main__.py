@@ -7,6 +7,7 @@ process, so that the harness notices it and does not take its effects for those 
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import threading
 import traceback
@@ -30,6 +31,14 @@ def _run_or_crash(daemon: Daemon, function: Callable[..., object], /, **argument
             os._exit(1)
 
 
+def _run_until_stopped(daemon: Daemon, loop: Callable[[], None]) -> None:
+    try:
+        loop()
+    except OSError:
+        if not daemon.is_stopped:  # otherwise the unmount has closed the connection to the kernel
+            raise
+
+
 def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
     # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
     verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
@@ -49,8 +58,9 @@ def main() -> None:
         daemon = Daemon(data)
     except OSError as error:
         sys.exit(f"the disk layer cannot cover {data}: {error}")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that `prepare_to_crash` runs
     for loop in daemon.list_loops():
-        threading.Thread(target=_run_or_crash, args=(daemon, loop), daemon=True).start()
+        threading.Thread(target=_run_or_crash, args=(daemon, partial(_run_until_stopped, daemon, loop))).start()
     _run_or_crash(daemon, partial(_serve_agent, daemon, socket_path))
     os._exit(0)  # the other threads never end
 

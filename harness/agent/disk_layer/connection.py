@@ -1,8 +1,13 @@
-"""Receive the kernel's requests from /dev/fuse, and send replies and notifications."""
+"""Receive the kernel's requests from /dev/fuse, and send replies and notifications.
+
+Locks are left to the kernel. So is the page cache, but without FUSE_WRITEBACK_CACHE: every `write` arrives at once, and
+only stores into shared mappings wait in the kernel.
+"""
 
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import threading
 from collections.abc import Callable, Mapping
@@ -16,6 +21,11 @@ from .inodes import RefusedError
 from .protocol import IN_HEADER, OUT_HEADER
 
 _BUFFER_SIZE = protocol.MAX_WRITE_SIZE + 4096  # the headers need some room too
+_TIME_GRANULARITY_NS = 1
+# Without HANDLE_KILLPRIV_V2, the kernel would ask for the attribute `security.capability` before every write.
+_FEATURES = (
+    protocol.INIT_BIG_WRITES | protocol.INIT_MAX_PAGES | protocol.INIT_CACHE_SYMLINKS | protocol.INIT_HANDLE_KILLPRIV_V2
+)
 _NO_PAGES, _TO_END = -1, 0  # as the offset and as the size of an invalidation
 
 
@@ -54,17 +64,26 @@ class Connection:
         self.waiting_threads: set[int] = set()
         """Those in a notification that ends only when requests are answered or aborted."""
 
+    def negotiate(self) -> None:
+        """Answer INIT, which the mount has queued. Until then the kernel rejects notifications."""
+        message = os.read(self._device, _BUFFER_SIZE)
+        _, _, unique, *_ = IN_HEADER.unpack_from(message)
+        readahead_size, offered = protocol.INIT_IN.unpack_from(message, IN_HEADER.size)
+        body = protocol.INIT_OUT.pack(
+            *(protocol.MAJOR_VERSION, protocol.MINOR_VERSION, readahead_size, offered & _FEATURES),
+            *(protocol.MAX_WRITE_SIZE, _TIME_GRANULARITY_NS, protocol.MAX_WRITE_SIZE // mmap.PAGESIZE),
+        )
+        self.reply(unique, body)
+
     def serve(self, handlers: Mapping[int, Handler], lock: AbstractContextManager[object]) -> None:
-        """Handle requests, each with the lock held, until the file system is unmounted."""
+        """Handle requests, each with the lock held, for ever. Raises OSError once it is unmounted."""
         buffer = bytearray(_BUFFER_SIZE)
         buffers, request = [buffer], Request(buffer)
         while True:
             try:
                 os.readv(self._device, buffers)
-            except OSError as error:
-                if error.errno == errno.ENODEV:
-                    return
-                raise
+            except FileNotFoundError:  # the request was withdrawn while it was being copied
+                continue
             request.length, opcode, request.unique, request.node_id, request.uid, request.gid, request.pid = (
                 IN_HEADER.unpack_from(buffer)
             )

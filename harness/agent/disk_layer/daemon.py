@@ -9,6 +9,7 @@ import dataclasses
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -39,6 +40,7 @@ class Daemon:
         except OSError:
             self._disk.store.destroy()
             raise
+        self._connection.negotiate()
         self._lock = threading.Lock()
         self._ids, self._faults = NodeIds(self._disk), Faults()
         self._syncs = SyncHandler(self._disk, self._ids, self._faults, self._connection, self._lock)
@@ -46,14 +48,10 @@ class Daemon:
         self.is_stopped = False
 
     def list_loops(self) -> list[Callable[[], None]]:
-        """Return the functions that must run in the background until the process exits."""
-        return [self._serve_kernel, self._syncs.run_timers, self._connection.run_evictions]
-
-    def _serve_kernel(self) -> None:
-        handlers = build_handlers(self._disk, self._ids, self._faults, self._connection, self._syncs)
-        self._connection.serve(handlers, self._lock)
-        if not self.is_stopped:
-            raise ConnectionAbortedError(f"another process has unmounted {self._path}")
+        """Return the functions that must run in the background until `stop`, which makes them fail."""
+        connection = self._connection
+        handlers = build_handlers(self._disk, self._ids, self._faults, connection, self._syncs)
+        return [partial(connection.serve, handlers, self._lock), connection.run_evictions, self._syncs.run_timers]
 
     def prepare_to_crash(self) -> None:
         """Free a thread that waits in the kernel for an answer from this process. It would never let it exit."""

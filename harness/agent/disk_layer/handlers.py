@@ -1,16 +1,9 @@
-"""Which handler answers which request of the kernel, and which features of FUSE the layer asks for.
-
-Locks are left to the kernel. So is the page cache, but without FUSE_WRITEBACK_CACHE: every `write` arrives at once, and
-only stores into shared mappings wait in the kernel.
-"""
+"""Which handler answers which request of the kernel."""
 
 from __future__ import annotations
 
-import mmap
-
-from . import protocol
 from .attribute_handlers import AttributeHandlers
-from .connection import Connection, Handler, Request
+from .connection import Connection, Handler
 from .faults import Faults
 from .file_handlers import FileHandlers
 from .name_handlers import NameHandlers
@@ -18,12 +11,6 @@ from .node_ids import NodeIds
 from .protocol import Opcode
 from .sync_handler import SyncHandler
 from .volatile_disk import VolatileDisk
-
-# Without HANDLE_KILLPRIV_V2, the kernel would ask for the attribute `security.capability` before every write.
-_FEATURES = (
-    protocol.INIT_BIG_WRITES | protocol.INIT_MAX_PAGES | protocol.INIT_CACHE_SYMLINKS | protocol.INIT_HANDLE_KILLPRIV_V2
-)
-_TIME_GRANULARITY_NS = 1
 
 
 def build_handlers(
@@ -33,7 +20,6 @@ def build_handlers(
     names, attributes = NameHandlers(disk, ids, faults), AttributeHandlers(disk, ids, faults)
     files = FileHandlers(disk, ids, faults, connection, names)
     return {
-        Opcode.INIT: _negotiate,
         Opcode.LOOKUP: names.look_up,
         Opcode.FORGET: names.forget,
         Opcode.BATCH_FORGET: names.forget_batch,
@@ -66,11 +52,3 @@ def build_handlers(
         Opcode.FSYNC: syncs.sync,
         Opcode.FSYNCDIR: syncs.sync,
     }
-
-
-def _negotiate(request: Request) -> bytes:
-    readahead_size, offered = request.unpack(protocol.INIT_IN)
-    return protocol.INIT_OUT.pack(
-        *(protocol.MAJOR_VERSION, protocol.MINOR_VERSION, readahead_size, offered & _FEATURES),
-        *(protocol.MAX_WRITE_SIZE, _TIME_GRANULARITY_NS, protocol.MAX_WRITE_SIZE // mmap.PAGESIZE),
-    )

@@ -19,7 +19,7 @@ CACHE_S = 24 * 3600
 
 
 class Opcode(IntEnum):
-    """The requests that the layer handles. All others get ENOSYS, after which the kernel does without them."""
+    """The requests that are handled after INIT. All others get ENOSYS, after which the kernel does without them."""
 
     LOOKUP = 1
     FORGET = 2
@@ -43,7 +43,6 @@ class Opcode(IntEnum):
     GETXATTR = 22
     LISTXATTR = 23
     REMOVEXATTR = 24
-    INIT = 26
     OPENDIR = 27
     READDIR = 28
     RELEASEDIR = 29

@@ -310,10 +310,16 @@ def test_without_export_the_covered_directory_is_left_as_it_was(covered):
 def test_a_failure_of_the_backing_store_ends_the_daemon(covered):
     on_small_disk = ("sh", "-c", f'mount -t tmpfs -o size=64k none {covered} && exec "$@"', "sh")
     with mount_layer(covered, on_small_disk) as layer:
-        with pytest.raises(OSError, match="abort|not connected"):
+        with pytest.raises(OSError, match=r"abort|not connected"):
             (layer.path / "a").write_bytes(bytes(1 << 20))
         assert layer.process.wait(TIMEOUT_S) == 1
         assert os.strerror(errno.ENOSPC) in layer.process.stderr.read()
+
+
+def test_sigterm_ends_the_daemon(covered):
+    with mount_layer(covered) as layer:
+        layer.process.terminate()
+        assert layer.process.wait(TIMEOUT_S) == 1
 
 
 def test_a_directory_that_cannot_be_covered_is_reported(tmp_path):
