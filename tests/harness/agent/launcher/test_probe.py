@@ -1,0 +1,40 @@
+"""The probe finds out why the launcher cannot work."""
+
+from __future__ import annotations
+
+import platform
+import sys
+
+import pytest
+
+from splitbrain.harness.agent.launcher.probe import find_obstacle
+from support.launcher_daemon import launcher_daemon
+
+PRINT_OBSTACLE = "from splitbrain.harness.agent.launcher.probe import find_obstacle; print(find_obstacle(False))"
+
+
+def test_a_machine_that_works_has_no_obstacle_and_keeps_no_file(tmp_path, tmp_path_factory):
+    with launcher_daemon(tmp_path_factory.mktemp("daemon"), "--clock", "wall"):
+        assert find_obstacle(True, tmp_path) is None
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("with_clock", "machine", "release", "obstacle"),
+    [
+        (True, "aarch64", "6.1.0", "clock faults need x86-64, and this machine is aarch64"),
+        (False, "riscv64", "6.1.0", "disk faults need x86-64 or arm64, and this machine is riscv64"),
+        (True, "x86_64", "5.10.0-3", "clock faults need Linux 5.14 or later, and this machine runs 5.10.0-3"),
+        (False, "aarch64", "5.4.0", "disk faults need Linux 5.8 or later, and this machine runs 5.4.0"),
+    ],
+)
+def test_an_unsupported_machine_is_named(monkeypatch, with_clock, machine, release, obstacle):
+    monkeypatch.setattr(platform, "machine", lambda: machine)
+    monkeypatch.setattr(platform, "release", lambda: release)
+    assert find_obstacle(with_clock) == obstacle
+
+
+def test_a_filter_that_cannot_be_installed_is_an_obstacle(tmp_path):
+    with launcher_daemon(tmp_path) as daemon:  # a process tree can have only one listener
+        obstacle = daemon.output(sys.executable, "-c", PRINT_OBSTACLE)
+    assert obstacle.startswith("disk faults do not work here: cannot install a seccomp filter: Device or resource busy")
