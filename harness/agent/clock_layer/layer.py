@@ -70,7 +70,8 @@ class ClockLayer:
             action()
         except OSError as error:
             program = name_program(notification.thread)
-            if notification.is_waiting():  # Otherwise the cause is that the caller was killed or interrupted.
+            # EIO means that a held thread has no room on its stack. Other errors may only mean that it was killed.
+            if error.errno == errno.EIO or notification.is_waiting():
                 self._report(f"{subject} of {program} could not be translated: {error.strerror}")
             notification.proceed()
 

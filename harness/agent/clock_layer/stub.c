@@ -157,11 +157,11 @@ __attribute__((naked)) void repeat_system_call(void) {
     __asm__("1:  syscall\n"
             "    cmp %c[timeout_result](%%rsp), %%rax\n"
             "    jne 3f\n"
+            "    decq %c[seconds_left](%%rsp)\n"
+            "    js 3f\n"
             "    mov %c[generation](%%rsp), %%rcx\n"
             "    cmp shared_page + %c[page_generation](%%rip), %%rcx\n"
             "    jne 2f\n"
-            "    decq %c[seconds_left](%%rsp)\n"
-            "    js 3f\n"
             /* Wait for another second. */
             "    incq %c[seconds](%%rsp)\n"
             "    mov %c[number](%%rsp), %%rax\n"
