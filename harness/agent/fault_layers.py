@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from . import control_socket, disk_space, mount_namespaces
+from .disk_layer.mount import abort_requests
+from .disk_layer.mount import find_obstacle as find_mount_obstacle
 from .log_reader import read_last_lines
 from .measurement_types import ClockShift, DiskCounts, DiskLayerState, Measurement
 from .pid_file_process import Process, ProcessError, wait_until
@@ -168,7 +170,13 @@ class FaultLayers:
                 self._disk.call("counts")
             return list(self._launcher.call("problems")) if self._launcher.is_installed else []
         except ProcessError as error:
+            self._abort_dead_disk()
             return [str(error)]
+
+    def _abort_dead_disk(self) -> None:
+        """Fail the requests to a disk layer that was killed. One of its threads may be stuck, and keep them waiting."""
+        if self._disk.is_installed and self._disk.process.state() is None:
+            abort_requests(self._data)
 
     def remove(self) -> None:
         """Stop the daemons and delete their files. The node's data becomes ordinary files."""
@@ -181,8 +189,7 @@ class FaultLayers:
 
 def find_obstacles(layers: Sequence[str], directory: Path | None = None) -> dict[str, str]:
     """Try each of the layers in a temporary directory below this one, and return why those that fail cannot work."""
-    from .disk_layer.mount import find_obstacle as find_mount_obstacle
-    from .launcher.probe import find_obstacle as find_launcher_obstacle
+    from .launcher.probe import find_obstacle as find_launcher_obstacle  # here, because most runs need no layer
 
     reasons = {layer: find_launcher_obstacle(layer == CLOCK, directory) for layer in layers}
     if DISK in layers:
