@@ -229,7 +229,7 @@ def test_no_fault_is_asked_for_by_none():
 
 
 def test_no_fault_is_asked_for_that_the_system_cannot_have():
-    assert list(list_required_faults(Cell(env="local", system="redis", nemesis="clock,kill"))) == ["kill"]
+    assert list(list_required_faults(Cell(env="local", system="redis", nemesis="transfer,kill"))) == ["kill"]
     clock = Cell(env="local", system="redis", clock="libfaketime", nemesis="clock,kill")
     assert list(list_required_faults(clock)) == ["clock", "kill"]
     everything = {"sim": set(list_required_faults(Cell(env="sim", nemesis="all")))}

@@ -12,7 +12,8 @@ from splitbrain.raft_impl.storage.faulty import DiskSetting
 
 @pytest.mark.parametrize(("ours", "theirs"), [(base.ClockSetting, ClockSetting), (base.DiskSetting, DiskSetting)])
 def test_every_field_of_a_setting_means_the_same_to_harness_and_service(ours, theirs):
-    """The service may have more fields, which the harness leaves at their defaults."""
-    harness = [(field.name, field.type, field.default) for field in msgspec.structs.fields(ours)]
+    """The service may have more fields, which the harness leaves at their defaults. It never gets unset ones."""
+    fields = [field for field in msgspec.structs.fields(ours) if field.default is not msgspec.UNSET]
+    harness = [(field.name, field.type, field.default) for field in fields]
     service = [(field.name, field.type, field.default) for field in msgspec.structs.fields(theirs)]
     assert harness == service[: len(harness)]

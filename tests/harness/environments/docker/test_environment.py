@@ -66,7 +66,7 @@ def ours(engine: DockerClient) -> dict[str, Mapping[str, str]]:
 
 
 def test_options_are_checked_before_anything_is_created(echo: System) -> None:
-    with pytest.raises(UsageError, match=r"^--clock sundial: .* choose from node, libfaketime$"):
+    with pytest.raises(UsageError, match=r"^--clock sundial: .* choose from node, monotonic, libfaketime$"):
         DockerEnvironment(NODES, print, echo, clock="sundial")
     with pytest.raises(UsageError, match=r"^--subnet 10\.0\.0\.1/24: "):
         DockerEnvironment(NODES, print, echo, subnet="10.0.0.1/24")
