@@ -58,7 +58,8 @@ class Record:
         for change in reversed(self.names):
             change.directory.set_entry(change.name, change.old)
         if self.old_attributes is not None:
-            inode, inode.attributes = self.old_attributes
+            inode, attributes = self.old_attributes
+            inode.attributes = attributes
 
 
 class Journal:
