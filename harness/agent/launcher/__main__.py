@@ -35,6 +35,7 @@ def main() -> None:
     _, max_descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)  # each living launch needs one
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_descriptors, max_descriptors))
     Daemon(options).serve()
+    os._exit(0)  # An orderly exit would close the listeners under the threads that still serve them.
 
 
 if __name__ == "__main__":
