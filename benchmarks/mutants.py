@@ -89,6 +89,7 @@ SCENARIOS: tuple[tuple[str, Given], ...] = (
     ("G3", {"nemesis": "membership:interval=2,partition:leader:interval=1", "time_limit": 30, "rate": 40}),
     ("G4", {"nemesis": "membership,partition,kill", "rate": 40}),
     ("G5", {"nemesis": "membership:interval=1,packets:delay=50ms:jitter=50ms:all:interval=8,kill", **LEARNERS}),
+    ("T1", {"nemesis": "partition,clock"}),
     ("A2", {"nemesis": "partition:leader,events:replay:become_leader"}),
     ("A13", {"nemesis": "clock,restart", **SHORT}),
     ("A15", {"nemesis": "disk:fail-lose", **SHORT}),

@@ -320,6 +320,7 @@ class SimServer:
     def _pass_ticks(self, node: RaftNode) -> None:
         """Feed the node the ticks that are due on its own clock, and tell it if that clock was set back."""
         clock_ns = self._clock.read(self._loop.now_ns)
+        node.note_clock(clock_ns)
         if self._ticker.is_set_back(clock_ns):
             node.core.lose_track_of_time()
         due = self._ticker.due(clock_ns)
