@@ -117,8 +117,8 @@ def imports(nodes: Iterable[ast.AST], path: Path) -> Iterator[str]:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
-            assert node.level <= (path.parent == AGENT), "imports are absolute, except in the agent"
-            home = ("splitbrain", *path.relative_to(ROOT).parts[:-1]) if node.level else ()
+            assert not node.level or AGENT in path.parents, "imports are absolute, except in the agent"
+            home = ("splitbrain", *path.relative_to(ROOT).parts[: -node.level]) if node.level else ()
             module = ".".join([*home, *([node.module] if node.module else [])])
             yield from (f"{module}.{alias.name}" for alias in node.names)
 
