@@ -49,7 +49,8 @@ __asm__(".text; .globl _start; _start: mov x0, sp; bl launch");
 
 /* CALL(close, descriptor) makes a system call. Missing arguments are 0. */
 #define CALL(name, ...) CALL_PADDED(SYS_##name, __VA_ARGS__, 0, 0, 0, 0)
-#define CALL_PADDED(number, a, b, c, d, e, ...) system_call(number, (long)(a), (long)(b), (long)(c), (long)(d), (long)(e))
+#define CALL_PADDED(number, a, b, c, d, e, ...) \
+    system_call(number, (long)(a), (long)(b), (long)(c), (long)(d), (long)(e))
 
 /* The compiler calls this to initialise structures. */
 void *memset(void *target, int value, size_t size) {

@@ -122,7 +122,8 @@ static int wait_futex_vector(void) {
 
 static int wait_futex(void) {
     int word = 0;
-    return error_of(syscall(SYS_FUTEX_WAIT, &word, 0L, (long)FUTEX_BITSET_MATCH_ANY, FUTEX_32, &deadline, chosen_clock));
+    long any_waker = FUTEX_BITSET_MATCH_ANY;
+    return error_of(syscall(SYS_FUTEX_WAIT, &word, 0L, any_waker, FUTEX_32, &deadline, chosen_clock));
 }
 
 static int wait_message(void) {
@@ -184,7 +185,8 @@ static void wait_in_threads(long duration_ms, const char *name) {
     sigprocmask(SIG_BLOCK, &alarm_signal, NULL);
     deadline = from_ns(now_ns(chosen_clock) + duration_ms * NS_PER_MS);
     for (unsigned index = 0; index < COUNT(ways); index++)
-        if (!name || !strcmp(name, ways[index].name)) pthread_create(&threads[started++], 0, wait_and_print, &ways[index]);
+        if (!name || !strcmp(name, ways[index].name))
+            pthread_create(&threads[started++], NULL, wait_and_print, &ways[index]);
     while (started) pthread_join(threads[--started], NULL);
 }
 

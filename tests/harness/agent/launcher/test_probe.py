@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import platform
+import subprocess
 import sys
 
 import pytest
 
+from splitbrain.harness.agent import mount_namespaces
 from splitbrain.harness.agent.launcher.probe import find_obstacle
-from support.launcher_daemon import launcher_daemon
+from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 PRINT_OBSTACLE = "from splitbrain.harness.agent.launcher.probe import find_obstacle; print(find_obstacle(False))"
 
@@ -34,7 +36,17 @@ def test_an_unsupported_machine_is_named(monkeypatch, with_clock, machine, relea
     assert find_obstacle(with_clock) == obstacle
 
 
+@pytest.mark.slow
 def test_a_filter_that_cannot_be_installed_is_an_obstacle(tmp_path):
     with launcher_daemon(tmp_path) as daemon:  # a process tree can have only one listener
         obstacle = daemon.output(sys.executable, "-c", PRINT_OBSTACLE)
     assert obstacle.startswith("disk faults do not work here: cannot install a seccomp filter: Device or resource busy")
+
+
+@pytest.mark.local
+def test_a_directory_from_which_nothing_may_run_is_an_obstacle(tmp_path):
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "noexec", "none", tmp_path], check=True, timeout=TIMEOUT_S)
+    try:
+        assert f"{tmp_path} is mounted with noexec" in find_obstacle(False, tmp_path)
+    finally:
+        mount_namespaces.unmount(tmp_path)
