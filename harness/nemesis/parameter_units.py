@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import msgspec
 
-_MS: Mapping[str, float] = {"s": 1000, "ms": 1, "": 1000}
+_MS: Mapping[str, float] = {"h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1, "": 1000}
 _SHARE: Mapping[str, float] = {"%": 0.01, "": 1}
 _KBIT: Mapping[str, float] = {"kbit": 1, "mbit": 1000, "gbit": 1_000_000}
 _MEGABYTES: Mapping[str, float] = {"M": 1, "G": 1024}

@@ -126,6 +126,11 @@ def test_a_kind_that_a_parameter_says_is_not_written_again():
     assert format_nemesis(parse_nemesis("clock:offset=2s", 2.0)) == "clock:offset=2000ms:interval=2"
 
 
+def test_a_time_may_be_given_in_hours_or_minutes():
+    assert parse_nemesis("clock:step=-1.5h", 2) == parse_nemesis("clock:step=-90min", 2)
+    assert format_nemesis(parse_nemesis("clock:step=1h", 2)) == "clock:step=3600000ms:interval=2"
+
+
 def test_all_errors_are_reported_at_once():
     with pytest.raises(UsageError, match=r"gremlins.*; .*often.*; .*pause: duplicate fault"):
         parse_nemesis("gremlins,kill:often,pause,pause", 5.0)
