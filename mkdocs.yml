@@ -40,6 +40,7 @@ nav:
       - Add faults, checks and roles: extending.md
       - Choose a workload: workloads.md
       - Inject faults: faults.md
+      - Cut power and skew clocks: disks-and-clocks.md
       - Check histories: checking.md
       - Test transactions: transactions.md
       - Check Raft traces: raft-traces.md
