@@ -1,9 +1,10 @@
-"""Create and enter mount namespaces, and make a mount visible in another one. All functions raise OSError."""
+"""Create and enter mount namespaces, and make a mount visible in another one. Functions raise OSError."""
 
 from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 from . import libc
@@ -39,17 +40,23 @@ def share_mount(path: Path, namespace: int) -> None:
 
     `namespace` is an open descriptor. This needs no mount propagation, so nothing is mounted anywhere else.
     """
-    if (child := os.fork()) == 0:  # because the caller has to stay in its own namespace
+    if code := run_in_child(lambda: _attach_copy(path, namespace)):
+        raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
+
+
+def run_in_child(work: Callable[[], None]) -> int:
+    """Call a function that changes namespaces in a child process. Return the errno of its OSError, or 0."""
+    if (child := os.fork()) == 0:
         status = errno.EIO
         try:
-            _attach_copy(path, namespace)
+            work()
             status = 0
         except OSError as error:
             status = error.errno or status
         finally:
             os._exit(status)
-    if code := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
-        raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    return code if code >= 0 else errno.EPERM  # a seccomp filter may kill instead of refusing
 
 
 def _attach_copy(path: Path, namespace: int) -> None:

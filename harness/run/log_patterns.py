@@ -49,8 +49,8 @@ def check_log_patterns(
 ) -> Check:
     """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
 
-    `excused` has the ranges of each node's output that disk errors explain. A line of such a node that cannot be placed
-    in its output also makes the verdict unknown.
+    `excused` has the ranges of each node's output that disk errors explain. A match on such a node whose position in the
+    output is unknown also makes the verdict unknown.
     """
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")

@@ -100,7 +100,7 @@ class Connection:
         """Answer a request."""
         try:  # noqa: SIM105 - `suppress` is too slow for every request
             os.write(self._device, OUT_HEADER.pack(OUT_HEADER.size + len(body), -error, unique) + body)
-        except FileNotFoundError:  # nobody waits for the answer any more
+        except FileNotFoundError:  # the caller no longer waits for the answer
             pass
 
     def invalidate_attributes(self, node_id: int) -> None:

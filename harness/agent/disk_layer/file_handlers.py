@@ -65,7 +65,7 @@ class FileHandlers:
         file = self._ids.get_file(request.node_id)
         offset, size, write_flags, open_flags = WRITE_IN.unpack_from(request.body)
         is_mapped = write_flags & WRITE_CACHE != 0
-        # A store into a mapping succeeded long ago. To refuse it now would lose data without telling anybody.
+        # A store into a mapping succeeded long ago. To refuse it now would lose data silently.
         if self._faults.is_full and not is_mapped and file.needs_space(offset, offset + size):
             # The kernel has already copied the data into its cache, and newer versions leave it there after an error.
             self._connection.evict_pages_soon(request.node_id, offset, size)

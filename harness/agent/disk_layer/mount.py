@@ -43,7 +43,7 @@ def find_obstacle() -> str | None:
     except OSError as error:
         return f"cannot open {DEVICE} ({error.strerror}): run `modprobe fuse`, or give a container --device {DEVICE}"
     try:
-        code = _try_mount(device)
+        code = mount_namespaces.run_in_child(lambda: _try_mount(device))
     finally:
         os.close(device)
     if code in (errno.EPERM, errno.EACCES):
@@ -61,17 +61,6 @@ def _mount_device(device: int, target: Path) -> None:
     libc.call("mount", b"splitbrain", bytes(target), b"fuse.splitbrain", _MOUNT_FLAGS, options.encode())
 
 
-def _try_mount(device: int) -> int:
-    """Return the errno of a mount in a namespace that ends with a child process, or 0."""
-    if (child := os.fork()) == 0:
-        status = errno.EIO
-        try:
-            mount_namespaces.create_private_namespace()
-            _mount_device(device, _TRIAL_TARGET)
-            status = 0
-        except OSError as error:
-            status = error.errno or status
-        finally:
-            os._exit(status)
-    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    return code if code >= 0 else errno.EPERM  # a seccomp filter may kill instead of refusing
+def _try_mount(device: int) -> None:
+    mount_namespaces.create_private_namespace()
+    _mount_device(device, _TRIAL_TARGET)

@@ -19,7 +19,7 @@ CACHE_S = 24 * 3600
 
 
 class Opcode(IntEnum):
-    """The requests that are handled after INIT. All others get ENOSYS, after which the kernel does without them."""
+    """The requests that are handled after INIT. All others get ENOSYS, after which the kernel does not use them."""
 
     LOOKUP = 1
     FORGET = 2

@@ -74,7 +74,7 @@ class VolatileDisk:
             self.delete_if_unused(inode)
 
     def delete_if_unused(self, file: File) -> None:
-        """Release the space of a file that has no name and that nobody holds."""
+        """Release the space of a file that has neither a name nor a hold."""
         if not file.name_count and not file.hold_count:
             self.clear_log(file)
             self.store.delete(self.files.pop(file.number).number)

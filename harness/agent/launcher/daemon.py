@@ -132,7 +132,7 @@ class Daemon:
             mount_namespaces.share_mount(path, namespace)
         except OSError as error:
             self._report(error.strerror or str(error))
-            return error.errno if error.errno and error.errno > 0 else errno.EIO
+            return error.errno or errno.EIO
         return 0
 
     def _sync(self, notification: Notification) -> None:
