@@ -5,12 +5,14 @@ from __future__ import annotations
 import argparse
 import os
 import resource
+import signal
 import sys
 import threading
 import traceback
 from pathlib import Path
 
 from .daemon import Daemon, Options
+from .notifications import WAKE_SIGNAL
 
 
 def _exit_with_traceback(failure: threading.ExceptHookArgs) -> None:
@@ -32,6 +34,7 @@ def main() -> None:
     parser.add_argument("--any-user", action="store_true", help="let every user launch programs")
     options = Options(**vars(parser.parse_args()))
     threading.excepthook = _exit_with_traceback
+    signal.signal(WAKE_SIGNAL, lambda *_: None)
     _, max_descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)  # each living launch needs one
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_descriptors, max_descriptors))
     Daemon(options).serve()

@@ -98,7 +98,7 @@ class Daemon:
                 listener = self._shake_hands(connection)
         except ConnectionError:  # the launcher was killed
             return
-        for notification in listener or ():
+        for notification in listener.receive(self._sync_in_case) if listener else ():
             if notification.call in _SYNC_CALLS:
                 run_in_thread(self._sync, notification)
             else:
@@ -134,6 +134,17 @@ class Daemon:
             self._report(error.strerror or str(error))
             return error.errno or errno.EIO
         return 0
+
+    def _sync_in_case(self) -> None:
+        """Treat a call that a signal has withdrawn as a sync, since sync(2) cannot tell its caller that it failed.
+
+        If it was another call, some data becomes durable early, which the kernel may also do at any time.
+        """
+        if self._options.disk_socket is not None:
+            try:
+                control_socket.call(self._options.disk_socket, "sync_all")
+            except OSError as error:
+                self._report(f"a sync may not have reached the disk layer: {error}")
 
     def _sync(self, notification: Notification) -> None:
         """Tell the disk layer of a sync or syncfs, which FUSE does not pass on. The machine's disks are left alone."""

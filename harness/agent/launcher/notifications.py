@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import select
+import signal
 import struct
 import threading
 import weakref
@@ -12,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
+from .. import libc
 from .seccomp_filter import SystemCall
 
 # The requests and structures of <linux/seccomp.h>, which are the same on x86-64 and arm64.
@@ -24,6 +27,10 @@ _FLAG_CONTINUE = 0x1
 _FLAG_ADD_AND_SEND = 0x2
 _FLAG_WAKE_ON_SAME_CPU = 0x1
 
+WAKE_SIGNAL = signal.SIGUSR1
+"""The signal that interrupts a blocking receive. The daemon must have a handler for it."""
+_WAKE_PERIOD_S = 0.1
+
 
 class Listener:
     """The daemon's end of one filter. It owns the descriptor, which stays open while a notification refers to it."""
@@ -34,16 +41,45 @@ class Listener:
         with suppress(OSError):  # only faster, and new in Linux 6.6
             fcntl.ioctl(descriptor, _SET_FLAGS, _FLAG_WAKE_ON_SAME_CPU)
 
-    def __iter__(self) -> Iterator[Notification]:
-        """Yield the reported calls until the last process that has the filter is gone."""
-        poll = select.poll()
-        poll.register(self._descriptor, select.POLLIN)
-        while not any(events & select.POLLHUP for _, events in poll.poll()):
-            buffer = bytearray(_NOTIFICATION.size)
-            if self.request(_RECEIVE, buffer):
-                identifier, thread, number, abi, instruction_pointer, *arguments = _NOTIFICATION.unpack(buffer)
+    def receive(self, on_withdrawn: Callable[[], None]) -> Iterator[Notification]:
+        """Yield the reported calls until the last process that has the filter is gone.
+
+        A signal can withdraw a call before it is received, and the caller may then get EINTR. That calls
+        `on_withdrawn`. The kernel reveals it only to a blocking receive, and does not say which call it was.
+        """
+        has_returned = threading.Event()
+        waker = threading.Thread(target=self._wake_at_end, args=(threading.get_ident(), has_returned), daemon=True)
+        waker.start()
+        try:
+            while not self._has_ended(timeout_ms=0):
+                buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
+                try:
+                    libc.call("ioctl", self._descriptor, _RECEIVE, buffer)
+                except InterruptedError:
+                    continue
+                except FileNotFoundError:
+                    if not self._has_ended(timeout_ms=0):
+                        on_withdrawn()
+                    continue
+                identifier, thread, number, abi, instruction_pointer, *arguments = _NOTIFICATION.unpack(buffer.raw)
                 call = SystemCall(abi, number)
                 yield Notification(self, identifier, thread, call, instruction_pointer, tuple(arguments))
+        finally:
+            has_returned.set()
+        waker.join()  # it must not signal a thread that has exited
+
+    def _has_ended(self, timeout_ms: int | None) -> bool:
+        """Return whether the last process that has the filter is gone, waiting up to the timeout for that."""
+        poll = select.poll()
+        poll.register(self._descriptor, select.POLLHUP)
+        return any(events & select.POLLHUP for _, events in poll.poll(timeout_ms))
+
+    def _wake_at_end(self, receiver: int, has_returned: threading.Event) -> None:
+        """Interrupt the receiving thread once no call can come any more. Older kernels would let it wait for ever."""
+        while not self._has_ended(timeout_ms=None):
+            pass
+        while not has_returned.wait(_WAKE_PERIOD_S):
+            signal.pthread_kill(receiver, WAKE_SIGNAL)
 
     def request(self, request: int, data: bytes | bytearray) -> bool:
         """Make an ioctl about a call. Return False if a signal has interrupted the call or killed the caller."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import stat
 import subprocess
 import sys
@@ -27,6 +29,29 @@ def test_a_sync_returns_only_after_the_disk_layer_has_answered(tmp_path, command
         assert seen == [("\n", None)]  # another launch went ahead, while this one still waited
         assert program.wait(TIMEOUT_S) == 0
         assert daemon.call("problems") == []
+
+
+def test_a_sync_that_a_signal_interrupts_before_the_daemon_has_it_still_takes_effect(tmp_path):
+    script = "import ctypes, signal; signal.signal(signal.SIGUSR1, lambda *_: 0); print(flush=True); input()\n"
+    script += "print(ctypes.CDLL(None).syncfs(0), flush=True); input()"
+    with (
+        control_socket.listen(tmp_path / "disk.sock") as disk,
+        launcher_daemon(tmp_path, "--disk-socket", tmp_path / "disk.sock") as daemon,
+        daemon.start(sys.executable, "-I", "-S", "-c", script) as program,
+    ):
+        program.stdout.readline()
+        daemon.process.send_signal(signal.SIGSTOP)
+        os.waitpid(daemon.process.pid, os.WUNTRACED)
+        print(file=program.stdin, flush=True)
+        call = Path(f"/proc/{program.pid}/syscall")
+        eventually("it waits in syncfs", lambda: call.read_text().split()[0] in ("306", "267"), TIMEOUT_S)
+        program.send_signal(signal.SIGUSR1)
+        assert program.stdout.readline() == "-1\n"
+        daemon.process.send_signal(signal.SIGCONT)
+        disk.settimeout(TIMEOUT_S)
+        syncs = []
+        control_socket.answer(disk, {"sync_all": lambda: syncs.append(1)})
+        assert syncs == [1]
 
 
 def test_a_sync_that_does_not_reach_the_disk_layer_is_a_problem(tmp_path):
