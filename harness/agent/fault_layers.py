@@ -44,6 +44,7 @@ class _Daemon:
         self.socket = directory / f"{package}.sock"
         self._package = package
         self._log = directory / f"{package}.log"
+        self._failure_file = directory / f"{package}.failure"
 
     @property
     def is_installed(self) -> bool:
@@ -63,17 +64,24 @@ class _Daemon:
         self._require_running()
 
     def call(self, verb: str, **arguments: object) -> Any:  # noqa: ANN401 - any JSON value
-        """Send a request and return the reply. Raises `ProcessError`."""
+        """Send a request and return the reply. Raises `ProcessError`, also if an earlier request has failed.
+
+        A daemon that was stuck may answer again, but its node was stuck too and cannot be blamed for the effects.
+        """
+        if self._failure_file.exists():
+            raise ProcessError(self._failure_file.read_text(encoding="utf-8"))
         try:
             return control_socket.call(self.socket, verb, **arguments)
         except OSError as error:
             self._require_running()
-            raise ProcessError(f"the {self._package} daemon failed: {error}") from error
+            failure = f"the {self._package} daemon failed: {error}"
+            self._failure_file.write_text(failure, encoding="utf-8")
+            raise ProcessError(failure) from error
 
     def stop(self, **arguments: object) -> None:
         """Ask the daemon to exit, and kill it if it does not."""
-        with suppress(ProcessError):
-            self.call("stop", **arguments)
+        with suppress(ProcessError, OSError):
+            control_socket.call(self.socket, "stop", **arguments)
             wait_until("it did not exit", lambda: self.process.state() is None, _DEADLINE_S)
         self.process.kill(_DEADLINE_S)
 
