@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import accumulate
 from random import Random
 
@@ -14,14 +14,14 @@ _RANDOM_PAGES = 10_000
 """How many pages are drawn in search of one that is not all zeros, before all are read in order."""
 
 
-def corrupt(disk: VolatileDisk, random: Random) -> tuple[bytes, int] | None:
+def corrupt(disk: VolatileDisk, random: Random, spared: Collection[File] = ()) -> tuple[bytes, int] | None:
     """Flip a bit durably, and return its path and offset; None if there is no byte other than zero.
 
     Zeros are spared because logs are mostly preallocated. Files that `was_written` marks are preferred. There is only
     one flipped bit at a time, so an earlier one is repaired first.
     """
     repair(disk)
-    paths = {inode: path for path, inode in disk.root.walk() if isinstance(inode, File)}
+    paths = {inode: path for path, inode in disk.root.walk() if isinstance(inode, File) and inode not in spared}
     for was_written in (True, False):
         for file, page in _draw_pages([file for file in paths if file.was_written == was_written], random):
             content = file.read(page * PAGE_SIZE, PAGE_SIZE)

@@ -6,8 +6,9 @@ One lock protects the disk. The main thread answers the agent, and each of `list
 from __future__ import annotations
 
 import dataclasses
+import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -24,6 +25,7 @@ from .mount import abort_requests, mount
 from .node_ids import NodeIds
 from .protocol import ROOT_ID
 from .sync_handler import SyncHandler
+from .volatile_file import File
 
 VERBS = ("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop")
 _MS_PER_S = 1000
@@ -84,9 +86,16 @@ class Daemon:
                 for file in self._disk.files.values():
                     file.was_written = False
 
-    def lose_power(self, torn: bool = False, posix: bool = False, seed: int = 0) -> power_loss.Losses:
-        """Lose what is not durable, and return what that was. The node must be down."""
+    def lose_power(
+        self, torn: bool = False, posix: bool = False, seed: int = 0, spared: Collection[str] = ()
+    ) -> power_loss.Losses:
+        """Lose what is not durable, and return what that was. The node must be down.
+
+        The files at the `spared` paths keep their content.
+        """
         with self._bypass_kernel():
+            for file in self._find_files(spared):
+                self._disk.clear_log(file)
             return power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed))
 
     def keep_failed_writes(self) -> None:
@@ -94,11 +103,11 @@ class Daemon:
         with self._lock:
             self._disk.keep_failed_writes()
 
-    def corrupt(self, seed: int = 0) -> dict[str, object] | None:
-        """Flip a bit, and return where; None if all bytes are zero. The node must be down."""
+    def corrupt(self, seed: int = 0, spared: Collection[str] = ()) -> dict[str, object] | None:
+        """Flip a bit in a file that is not `spared`, and return where, if there is one. The node must be down."""
         with self._bypass_kernel():
             self._faults.has_misread = False
-            place = corruption.corrupt(self._disk, Random(seed))
+            place = corruption.corrupt(self._disk, Random(seed), self._find_files(spared))
         return None if place is None else {"file": format_path(place[0]), "offset": place[1]}
 
     def repair(self) -> None:
@@ -118,6 +127,10 @@ class Daemon:
             export_disk(self._disk)
         else:
             self._disk.store.destroy()
+
+    def _find_files(self, paths: Collection[str]) -> list[File]:
+        found = self._disk.root.walk() if paths else ()
+        return [inode for path, inode in found if isinstance(inode, File) and os.fsdecode(path) in paths]
 
     def _collect_mapped_pages(self) -> None:
         """Have the kernel send the dirty pages of shared mappings. `syncfs` would not wait until they have arrived."""

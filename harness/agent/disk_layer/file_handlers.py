@@ -43,11 +43,11 @@ class FileHandlers:
 
     def release(self, request: Request) -> bytes:
         """Handle RELEASE, which comes after the last descriptor and mapping of an open file are gone."""
-        [handle], mappable = request.unpack(protocol.RELEASE_IN), self._ids.mappable
-        if handle == _MAPPABLE_HANDLE:
-            mappable[request.node_id] -= 1
-            if mappable[request.node_id] <= 0:
-                del mappable[request.node_id]
+        [handle] = request.unpack(protocol.RELEASE_IN)
+        for counts in (self._ids.opened, *([self._ids.mappable] if handle == _MAPPABLE_HANDLE else [])):
+            counts[request.node_id] -= 1
+            if counts[request.node_id] <= 0:
+                del counts[request.node_id]
         self._disk.close(self._ids.get_file(request.node_id))
         return b""
 
@@ -114,6 +114,7 @@ class FileHandlers:
 
     def _open_handle(self, node_id: int, flags: int) -> bytes:
         handle = _PLAIN_HANDLE
+        self._ids.opened[node_id] += 1
         if flags & os.O_ACCMODE == os.O_RDWR:
             handle = _MAPPABLE_HANDLE
             self._ids.mappable[node_id] += 1

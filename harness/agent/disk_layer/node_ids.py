@@ -23,6 +23,8 @@ class NodeIds:
         self._lookups: Counter[int] = Counter()
         self.mappable: Counter[int] = Counter()
         """How often each file is open for both reading and writing, as a shared mapping needs in order to write."""
+        self.opened: Counter[int] = Counter()
+        """How often each file is open at all."""
 
     def get_inode(self, node_id: int) -> Inode:
         """Return the inode with that id."""
@@ -68,4 +70,5 @@ class NodeIds:
         for node_id, lookups in list(self._lookups.items()):
             self.forget(node_id, lookups)
         self.mappable.clear()
+        self.opened.clear()
         self._generation += 1

@@ -88,7 +88,8 @@ class SyncHandler:
     def _complete(self, unique: int, inode: Inode) -> None:
         if self._faults.sync_error:
             self._faults.counts.failed += 1
-            if isinstance(inode, File):
+            # Linux would report the loss to every open description of the file, but only this one learns of it here.
+            if isinstance(inode, File) and self._ids.opened[self._ids.compute_id(inode)] <= 1:
                 inode.drop_dirty_pages()
             self._connection.reply(unique, error=errno.EIO)
         else:

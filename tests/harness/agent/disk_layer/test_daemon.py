@@ -207,6 +207,25 @@ def test_a_failed_sync_drops_its_pages_until_a_restart(layer, open_file, is_rest
     assert ((layer.path / "a").read_bytes(), layer.count("failed")) == (survivor, failed + 1)
 
 
+def test_a_failed_sync_drops_nothing_that_another_descriptor_could_still_sync(layer, open_file):
+    write(first := open_file())
+    second = open_file()
+    layer.set_faults(sync_error=True)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        os.fsync(first)
+    layer.set_faults()
+    os.fsync(second)
+    layer.cut()
+    assert (layer.path / "a").read_bytes() == NEW
+
+
+def test_a_spared_file_is_neither_rolled_back_nor_corrupted(layer, open_file):
+    write(open_file())
+    assert layer.call("lose_power", spared=["a"])["bytes"] == 0
+    assert layer.call("corrupt", spared=["a"]) is None
+    assert (layer.path / "a").read_bytes() == NEW
+
+
 def test_a_full_disk_refuses_only_what_needs_new_space(layer, open_file):
     descriptor, refused = open_file(), layer.count("refused")
     os.posix_fallocate(descriptor, 2 * SIZE, SIZE)
