@@ -40,6 +40,7 @@ from splitbrain.harness.environments.base import (
     Grudge,
     Node,
     NodeObservation,
+    OutputRange,
     PacketFilter,
     Pair,
 )
@@ -125,7 +126,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if self._uses_faketime:
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
-        self._layers = NodeLayers(self, self._call_agent, layers, clock)
+        self._layers = NodeLayers(self, self._call_agent, self._count_printed_bytes, layers, clock, system.logs)
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
                 self._layers.rule_out(layer, reason)
@@ -507,7 +508,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def find_layer_failure(self, is_final: bool = False) -> str | None:
         return await self._layers.find_failure(is_final)
 
-    def disk_error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         return self._layers.error_output
 
     async def _write_node_file(self, node: Node, path: str, text: str) -> None:
@@ -611,6 +612,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def sample_process(self, node: Node) -> ProcessSample:
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
+
+    async def _count_printed_bytes(self, node: Node) -> int:
+        """Return exactly how much the node has printed so far."""
+        return (await self.sample_process(node)).log_bytes
 
     async def fetch(self, directory: Path) -> None:
         for node in self._links:  # a node without an agent was never started

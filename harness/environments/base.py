@@ -20,7 +20,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -70,6 +70,14 @@ class NodeObservation(msgspec.Struct, frozen=True):
     def get(self, kind: type[M]) -> M:
         """Return the measurement of that kind; its default value if none was taken."""
         return next((measurement for measurement in self.measured if isinstance(measurement, kind)), kind())
+
+
+class OutputRange(NamedTuple):
+    """A range of the bytes that a node has printed, which disk errors explain or, without `is_certain`, may explain."""
+
+    begin: int
+    end: float
+    is_certain: bool = True
 
 
 class ConnectFailed(Exception):  # noqa: N818
@@ -403,7 +411,7 @@ class Machines(Runtime):
         """
         return None
 
-    def disk_error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         """Return the ranges of bytes that each node printed while the disk layer gave it errors or corrupted data."""
         return {}
 

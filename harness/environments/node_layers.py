@@ -6,8 +6,10 @@ The layers themselves are daemons beside each node; see `agent.fault_layers`.
 from __future__ import annotations
 
 import math
+import posixpath
+import re
 import secrets
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -16,7 +18,7 @@ from msgspec.structs import asdict
 from splitbrain.harness.agent.fault_layers import CLOCK, DISK
 from splitbrain.harness.agent.measurement_types import DiskLayerState
 from splitbrain.harness.environments.asyncio_helpers import gather_all
-from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
 from splitbrain.harness.environments.clock_option import MONOTONIC
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
@@ -24,9 +26,8 @@ from splitbrain.harness.escape import short
 _RESUME_S = 1.0
 """How long a node gets to resume syncing after its syncs have failed, before it is restarted."""
 
-_NOTHING_WRITTEN = (
-    "no node wrote anything under node.data, so disk faults cannot reach the system: make it keep its data there"
-)
+_NOTHING_WRITTEN = "no node wrote anything under node.data: keep the system's data there, or leave out disk faults"
+_EINTR_PATTERN = r"(?i)interrupted system call|\bEINTR\b"
 
 
 class AgentCall(Protocol):
@@ -36,16 +37,29 @@ class AgentCall(Protocol):
 class NodeLayers:
     """The layers of an environment's nodes. `wanted` names those that the run needs, and that may be possible."""
 
-    def __init__(self, environment: Environment, call_agent: AgentCall, wanted: Collection[str], clock: str) -> None:
+    def __init__(
+        self,
+        environment: Environment,
+        call_agent: AgentCall,
+        count_printed_bytes: Callable[[Node], Awaitable[int]],
+        wanted: Collection[str],
+        clock: str,
+        logs: Sequence[str],
+    ) -> None:
+        """`logs` are the adapter's. Faults spare those below `node.data`, since they are evidence about the node."""
         self.wanted = frozenset(wanted)
         self.obstacles: dict[str, str] = {}
         """Why each of the layers that cannot work here has been ruled out."""
         self._environment = environment
         self._call_agent = call_agent
+        self._count_printed_bytes = count_printed_bytes
+        self._spared = [
+            path.removeprefix("data/") for path in map(posixpath.normpath, logs) if path.startswith("data/")
+        ]
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._installed: frozenset[str] = frozenset()
         self._disks: dict[Node, DiskSetting] = {}
-        self._error_output: dict[Node, list[tuple[int, float]]] = {}
+        self._error_output: dict[Node, list[OutputRange]] = {}
 
     @property
     def has_disk(self) -> bool:
@@ -100,8 +114,7 @@ class NodeLayers:
             return
         self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
         if setting.causes_errors:
-            begin = (await self._environment.sample_process(node)).log_bytes
-            self._error_output.setdefault(node, []).append((begin, math.inf))
+            self._error_output.setdefault(node, []).append(OutputRange(await self._count_printed_bytes(node), math.inf))
         await self._set_faults(node, setting)
         if setting.corrupt:
             await self._kill_and_damage(node, "corrupt")
@@ -128,7 +141,7 @@ class NodeLayers:
 
     async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
         await self._environment.kill(node)
-        arguments["seed"] = secrets.randbits(32)
+        arguments |= {"seed": secrets.randbits(32), "spared": self._spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
 
     async def _resumes_syncing(self, node: Node) -> bool:
@@ -143,13 +156,14 @@ class NodeLayers:
         return (await self._environment.observe(node)).get(DiskLayerState)
 
     async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
-        """End the node's last range in `error_output`, unless it may have copied corrupted data."""
-        if not (setting.corrupt and (await self._read_state(node)).writes_after_misread):
-            begin, _ = self._error_output[node][-1]
-            self._error_output[node][-1] = (begin, (await self._environment.sample_process(node)).log_bytes)
+        """End the node's last range in `error_output`. If it may have copied corrupted data, the rest is in doubt."""
+        ranges, end = self._error_output[node], await self._count_printed_bytes(node)
+        ranges[-1] = ranges[-1]._replace(end=end)
+        if setting.corrupt and (await self._read_state(node)).writes_after_misread:
+            ranges.append(OutputRange(end, math.inf, is_certain=False))
 
     @property
-    def error_output(self) -> Mapping[Node, Sequence[tuple[int, float]]]:
+    def error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         """The ranges of bytes that each node printed while its disk returned errors or corrupted data."""
         return self._error_output
 
@@ -163,10 +177,20 @@ class NodeLayers:
             for node, problems in zip(nodes, msgspec.convert(replies, list[list[str]]), strict=True):
                 if problems:
                     return f"{node}: {short(problems[0], 300)}"
+            if is_final and (interrupted := await self._find_interrupted_call(nodes)):
+                return interrupted
             if is_final and self._disks:
                 counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in nodes)
                 if not any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]])):
                     return _NOTHING_WRITTEN
         except EnvironmentFailure as failure:
             return f"the fault layers could not be checked: {failure}"
+        return None
+
+    async def _find_interrupted_call(self, nodes: Sequence[Node]) -> str | None:
+        """Describe a node that exited because of EINTR. Under the launcher, even execve can fail with that."""
+        for node in nodes:
+            for ending in await self._environment.unexpected_exits(node):
+                if ending.last_lines and re.search(_EINTR_PATTERN, line := ending.last_lines[-1]):
+                    return f"{node} exited after a signal interrupted a call that the layers intercept: {short(line)}"
         return None

@@ -54,10 +54,13 @@ def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
     ]
 
 
-def check_exits(exits: Sequence[Exit], policy: ExitPolicy, fatal_patterns: Sequence[str] = ()) -> Check:
+def check_exits(
+    exits: Sequence[Exit], policy: ExitPolicy, fatal_patterns: Sequence[str] = (), doubtful: Sequence[Exit] = ()
+) -> Check:
     """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
 
-    If every exit is a failure, one with an outside cause makes the verdict unknown.
+    If every exit is a failure, one with an outside cause makes the verdict unknown. So do the `doubtful` crashes, which
+    an earlier corruption of the disk may explain.
     """
     patterns = (*fatal_patterns, *_CAUSE_PATTERNS)
     detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), patterns)
@@ -66,10 +69,12 @@ def check_exits(exits: Sequence[Exit], policy: ExitPolicy, fatal_patterns: Seque
         if policy.is_fatal_signal(node_exit)
         else Failure(str(node_exit), "", crash_violation(node_exit))
         for node_exit in exits
-        if policy.is_failure(node_exit)
+        if policy.is_failure(node_exit) and node_exit not in doubtful
     ]
     if crashes:
         return msgspec.structs.replace(failed_check(crashes), detail=detail)
+    if doubtful:
+        return Check(Verdict.UNKNOWN, f"{_describe_exit(doubtful[0])}, but its data may still be corrupted", detail)
     if external := policy.find_external(exits):
         return Check(Verdict.UNKNOWN, str(external[0]), detail)
     if not exits:

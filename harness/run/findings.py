@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.environments.base import Origin, OutputRange
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.log_patterns import FetchedLogs
 from splitbrain.harness.run.node_exits import Exit, ExitPolicy
@@ -51,6 +51,6 @@ class Findings(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
-    disk_error_output: Mapping[str, Sequence[tuple[int, float]]] = {}
+    disk_error_output: Mapping[str, Sequence[OutputRange]] = {}
     layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}

@@ -27,7 +27,7 @@ from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
-from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits
+from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits, follows_corruption
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
@@ -168,7 +168,9 @@ def _check_cluster(test: Test, findings: Findings, events: Sequence[Event], exit
     checks = {"recovery": excuse_corruption(check_recovery(test, findings, events), events)}
     # In an aborted run, seeing no exit does not show that there was none.
     if findings.exits is not None and (exits or findings.failure is None):
-        checks["exits"] = check_exits(exits, policy, patterns)
+        faults = recorded_faults(events)
+        doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
+        checks["exits"] = check_exits(exits, policy, patterns, doubtful)
     if patterns:
         checks["log-patterns"] = check_log_patterns(patterns, findings.logs, findings.disk_error_output)
     return {**checks, **findings.custom_checks}

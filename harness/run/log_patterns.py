@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.violation_records import DescribedViolation
@@ -45,12 +46,12 @@ class _Match(NamedTuple):
 
 
 def check_log_patterns(
-    patterns: Sequence[str], logs: FetchedLogs | None, excused: Mapping[str, Sequence[tuple[int, float]]] | None = None
+    patterns: Sequence[str], logs: FetchedLogs | None, excused: Mapping[str, Sequence[OutputRange]] | None = None
 ) -> Check:
     """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
 
-    `excused` has the ranges of each node's output that disk errors explain. A match on such a node whose position in the
-    output is unknown also makes the verdict unknown.
+    `excused` has the ranges of each node's output that disk errors explain. A match that they only may explain, for
+    example because its position in the output is unknown, also makes the verdict unknown.
     """
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
@@ -61,9 +62,10 @@ def check_log_patterns(
         ranges = (excused or {}).get(name.partition("/")[0], ())
         try:
             for pattern, quote, offset in _find_matches(logs.run, name, size, patterns) if size else ():
-                if ranges and offset is None:
+                covering = [part for part in ranges if offset is None or part.begin <= offset < part.end]
+                if covering and (offset is None or not any(part.is_certain for part in covering)):
                     doubtful = doubtful or quote
-                elif offset is None or not any(begin <= offset < end for begin, end in ranges):
+                elif not covering:
                     quoted = quotes.setdefault(pattern, [])
                     quoted += [quote][: _MAX_QUOTED_LINES - len(quoted)]
         except OSError:

@@ -132,6 +132,12 @@ def find_unexplained_exits(exits: Sequence[Exit], faults: Sequence[RecordedFault
     return sorted(remaining, key=lambda node_exit: node_exit.latest_ns)
 
 
+def follows_corruption(node_exit: Exit, faults: Sequence[RecordedFault]) -> bool:
+    """Return whether the node may have still had corrupted data from an earlier fault when it exited."""
+    earlier = [fault for fault in faults if fault.start.invoked_ns <= node_exit.latest_ns]
+    return any(node_exit.node in list_unrepaired_nodes(fault.final_evidence) for fault in earlier)
+
+
 def _may_be_fatal(fault: RecordedFault) -> bool:
     """Return whether a correct node may exit because of this fault."""
     kind = (fault.begun.resolved or fault.asked).get("kind")
@@ -145,5 +151,4 @@ def _is_during_fault(node_exit: Exit, fault: RecordedFault) -> bool:
     # A real process takes a while from the failed write to its exit.
     lag_ns = 0 if node_exit.ending.time_ns else int(_POLL_S * 1e9)
     is_over = fault.ended is not None and fault.ended.completed_ns + lag_ns < node_exit.earliest_ns
-    is_unrepaired = node_exit.node in list_unrepaired_nodes(fault.final_evidence)
-    return fault.start.invoked_ns <= node_exit.latest_ns and (is_unrepaired or not is_over)
+    return fault.start.invoked_ns <= node_exit.latest_ns and not is_over

@@ -3,7 +3,7 @@
 import json
 import socket
 
-from splitbrain import System
+from splitbrain import System, Versioned
 
 SERVER = """
 import json, os, signal, socketserver, subprocess, sys, threading, time, zlib
@@ -11,6 +11,7 @@ import json, os, signal, socketserver, subprocess, sys, threading, time, zlib
 port, mode = int(sys.argv[1]), sys.argv[2]
 path = "log" if mode == "elsewhere" else "data/log"
 log = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND)
+EMPTY = [None, 0]
 lock, registers, is_read_only = threading.Lock(), {}, False
 
 *records, torn = open(path, "rb").read().split(b"\\n")
@@ -31,7 +32,8 @@ def write(key, value):
     global is_read_only
     if is_read_only:
         raise OSError("read-only")
-    text = json.dumps([key, value]).encode()
+    versioned = [value, registers.get(key, EMPTY)[1] + 1]  # so that no later write hides the loss of this one
+    text = json.dumps([key, versioned]).encode()
     try:
         os.write(log, b"%d %s\\n" % (zlib.crc32(text), text))
         if mode == "sync-call":
@@ -44,7 +46,10 @@ def write(key, value):
             print("panic:", error, flush=True)
             os.abort()
         raise
-    registers[key] = value
+    registers[key] = versioned
+    if mode == "interrupted" and os.fstat(log).st_size > 100:
+        print("exec: Interrupted system call", flush=True)
+        os.abort()
     if mode == "kills-layer" and os.fstat(log).st_size > 1000:
         os.kill(int(open(".layers/disk_layer.pid").read().split()[0]), signal.SIGKILL)
         registers.clear()
@@ -56,14 +61,14 @@ class Handler(socketserver.StreamRequestHandler):
             with lock:
                 if value:
                     write(key, *value)
-                self.wfile.write(json.dumps([registers.get(key), time.time()]).encode() + b"\\n")
+                self.wfile.write(json.dumps([registers.get(key, EMPTY), time.time()]).encode() + b"\\n")
 
 socketserver.ThreadingTCPServer.allow_reuse_address = True
 socketserver.ThreadingTCPServer.request_queue_size = 100
 socketserver.ThreadingTCPServer(("", port), Handler).serve_forever()
 """
 
-MODES = ("fsync", "no-sync", "sync-call", "elsewhere", "read-only", "marks-corruption", "kills-layer")
+MODES = ("fsync", "no-sync", "sync-call", "elsewhere", "read-only", "marks-corruption", "kills-layer", "interrupted")
 
 
 class LoggedRegister(System):
@@ -87,13 +92,13 @@ class Client:
 
     def call(self, *request):
         self.connection.sendall(json.dumps(request).encode() + b"\n")
-        return json.loads(self.replies.readline())[0]
+        return Versioned(*json.loads(self.replies.readline())[0])
 
     def read(self, key):
         return self.call(key)
 
     def write(self, key, value):
-        self.call(key, value)
+        return self.call(key, value)
 
     def close(self):
         self.replies.close()

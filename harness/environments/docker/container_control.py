@@ -172,6 +172,11 @@ def save_log(
                 shorten_log(target, kept_patterns)
 
 
+def count_log_bytes(client: DockerClient, names: Sequence[str], since: float) -> int:
+    """Return how much the containers have printed since that Unix time."""
+    return sum(map(len, _read_logs(client, names, since=since)))
+
+
 def last_log_lines(client: DockerClient, names: Sequence[str], count: int) -> list[str]:
     """Return up to `count` of the last non-empty lines that the containers printed."""
     lines = b"".join(_read_logs(client, names, tail=max(count, MAX_LAST_LINES))).decode(errors="replace").split("\n")

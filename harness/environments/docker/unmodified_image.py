@@ -222,6 +222,11 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         is_paused = bool(running) and all(state.paused for state in running.values())
         return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
 
+    async def _count_printed_bytes(self, node: Node) -> int:
+        """Read the whole log, because the streams lag behind and may miss a short life of a container."""
+        count = partial(container_control.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
+        return await self._engine.call(f"read the log of {node}", count, ENGINE_DEADLINE_S)
+
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
         loop = asyncio.get_running_loop()
 

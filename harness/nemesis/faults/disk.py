@@ -133,13 +133,17 @@ class FaultyDisks(Injection, frozen=True):
         return any(observation.get(DiskLayerState).is_installed for observation in observed.before.nodes.values())
 
     def _build_corruption_evidence(self, observed: Observations, misread: Mapping[Node, int]) -> Evidence | None:
-        """Return the flipped bit of the nodes that have tried to start since, even without reading it."""
-        now = observed.now
-        has_waited = now.time_ns - observed.before.time_ns >= _CORRUPT_START_TIMEOUT_NS
+        """Return the flipped bit of each node that has tried to start since.
+
+        A node need not read the bit, but then it must at least have used its disk while it served clients.
+        """
+        now, before = observed.now, observed.before
+        has_waited = now.time_ns - before.time_ns >= _CORRUPT_START_TIMEOUT_NS
         corrupted = {
             node: report
             for node, report in self._collect_damage(observed).items()
             if node in now.statuses or now.nodes[node].pid is None or (node in misread and has_waited)
+            if node in misread or before.nodes[node].get(DiskCounts).held
         }
         evidence = build_node_evidence(self.nodes, {"corrupted": corrupted})
         return evidence and {**evidence, "misread": misread}

@@ -10,8 +10,10 @@ import pytest
 from splitbrain import Event, System, Verdict
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.campaign.known_failures import SCHEMA, AcceptedFailure, Baseline, Scope
+from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature, all_signatures
+from splitbrain.harness.run.exit_check import check_exits
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
@@ -53,6 +55,12 @@ def test_other_exits_are_reported_without_failing_the_run(status, policy):
     assert results.verdict is Verdict.VALID
     assert "panic: no space" in results.checks["exits"].detail
     assert [(row.node, row.is_failure, len(row.last_lines)) for row in results.exits] == [("n1", False, 3)]
+
+
+def test_a_crash_that_corrupted_data_may_explain_is_unknown_and_hides_no_other():
+    doubtful, other = (Exit(node, decode_exit_status(7, -signal.SIGSEGV), 0, 1) for node in ("n1", "n2"))
+    assert check_exits([doubtful], ADAPTER, doubtful=[doubtful]).verdict is Verdict.UNKNOWN
+    assert check_exits([doubtful, other], ADAPTER, doubtful=[doubtful]).reason.startswith("n2 crashed")
 
 
 def test_a_signal_is_not_blamed_on_the_built_in_raft():
@@ -120,17 +128,17 @@ def test_each_matching_pattern_has_its_own_signature(tmp_path):
 def test_a_line_that_was_printed_during_a_disk_error_does_not_count(tmp_path):
     logs = write_logs(tmp_path, n1=b"ready\npanic: EIO\nready\n", n2=b"ready\n")
     verdicts = [
-        check_log_patterns(["panic"], logs, excused).verdict
-        for excused in ({"n1": [(6, 17)]}, {"n1": [(0, 6), (17, 23)]}, {"n2": [(6, 17)]})
+        check_log_patterns(["panic"], logs, {node: [OutputRange(*part) for part in parts]}).verdict
+        for node, *parts in (("n1", (6, 17)), ("n1", (0, 6), (17, 23)), ("n2", (6, 17)), ("n1", (6, 17, False)))
     ]
-    assert verdicts == [Verdict.VALID, Verdict.INVALID, Verdict.INVALID]
+    assert verdicts == [Verdict.VALID, Verdict.INVALID, Verdict.INVALID, Verdict.UNKNOWN]
 
 
 def test_a_line_in_another_file_of_a_node_with_disk_errors_makes_the_verdict_unknown(tmp_path):
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "db.log").write_text("panic: EIO\n")
     logs = measure_logs(tmp_path, ["n1"], ["db.log"])
-    assert check_log_patterns(["panic"], logs, {"n1": [(0, 1)]}).verdict is Verdict.UNKNOWN
+    assert check_log_patterns(["panic"], logs, {"n1": [OutputRange(0, 1)]}).verdict is Verdict.UNKNOWN
 
 
 def test_a_missing_log_makes_the_verdict_unknown(tmp_path):

@@ -58,7 +58,11 @@ def test_a_node_may_refuse_for_good_to_start_on_corrupted_data(run):
 
 @pytest.mark.parametrize(
     ("mode", "reason"),
-    [("kills-layer", "n1: the disk_layer daemon has died"), ("elsewhere", "no node wrote anything under node.data")],
+    [
+        ("kills-layer", "n1: the disk_layer daemon has died"),
+        ("elsewhere", "no node wrote anything under node.data"),
+        ("interrupted", "n1 exited after a signal interrupted a call"),
+    ],
 )
 def test_the_system_is_not_blamed_if_the_layer_fails_or_misses_its_data(run, mode, reason):
     results = run(mode, "disk:lose")
