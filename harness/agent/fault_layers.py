@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from . import control_socket, disk_space, mount_namespaces
+from .disk_layer.backing_store import STORE_NAME
 from .disk_layer.mount import abort_requests
 from .disk_layer.mount import find_obstacle as find_mount_obstacle
 from .log_reader import read_last_lines
@@ -42,7 +43,7 @@ class _Daemon:
     def __init__(self, directory: Path, package: str) -> None:
         self.process = Process(directory / f"{package}.pid")
         self.socket = directory / f"{package}.sock"
-        self._package = package
+        self._package, self._name = package, package.replace("_", " ")
         self._log = directory / f"{package}.log"
         self._failure_file = directory / f"{package}.failure"
 
@@ -57,7 +58,7 @@ class _Daemon:
             command = [sys.executable, "-P", "-m", f"{__package__}.{self._package}", *arguments]
             self.process.start(command, self.socket.parent, self._log, {})
         wait_until(
-            f"the {self._package} daemon did not start",
+            f"the daemon of the {self._name} did not start",
             lambda: self.socket.exists() or self.process.state() is None,
             _DEADLINE_S,
         )
@@ -74,7 +75,7 @@ class _Daemon:
             return control_socket.call(self.socket, verb, **arguments)
         except OSError as error:
             self._require_running()
-            failure = f"the {self._package} daemon failed: {error}"
+            failure = f"the daemon of the {self._name} failed: {error}"
             self._failure_file.write_text(failure, encoding="utf-8")
             raise ProcessError(failure) from error
 
@@ -88,7 +89,7 @@ class _Daemon:
     def _require_running(self) -> None:
         if self.process.state() is None:
             last_line = "".join(f": {line}" for line in read_last_lines(self._log)[-1:])
-            raise ProcessError(f"the {self._package} daemon has died{last_line}")
+            raise ProcessError(f"the daemon of the {self._name} has died{last_line}")
 
 
 class FaultLayers:
@@ -192,7 +193,13 @@ class FaultLayers:
             self._launcher.stop()
         if self._disk.is_installed:
             self._disk.stop(export=True)
-        shutil.rmtree(self._root, ignore_errors=True)
+        remove_leftovers(self._root.parent)
+
+
+def remove_leftovers(directory: Path) -> None:
+    """Delete the files of a node's stopped daemons. Without its daemon, the store of the disk layer is useless."""
+    for path in ((directory / LAUNCHER).parent, directory / "data" / STORE_NAME):
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def find_obstacles(layers: Sequence[str], directory: Path | None = None) -> dict[str, str]:

@@ -18,6 +18,7 @@ from typing import ClassVar, TypeVar
 import msgspec
 
 from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.fault_layers import remove_leftovers
 from splitbrain.harness.agent.mount_namespaces import unmount
 from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
 from splitbrain.harness.environments.adapter_commands import Commands, read_setup_commands, read_start_commands
@@ -186,7 +187,7 @@ class LocalEnvironment(AgentEnvironment):
         if self._aliases is not None:
             aliases, self._aliases = self._aliases, None
             unmount(aliases)
-        await asyncio.to_thread(user_namespace.restore_ownership, self._kept_directories())
+        await self.reclaim(self.cleanup_record(), self.say)
 
     def _kept_directories(self) -> list[str]:
         """Return the directories of the nodes, if they stay after the run."""
@@ -217,6 +218,8 @@ class LocalEnvironment(AgentEnvironment):
     async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
         directories = msgspec.convert(record.get("directories", []), list[str])
         await asyncio.to_thread(user_namespace.restore_ownership, directories)
+        for directory in directories:
+            await asyncio.to_thread(remove_leftovers, Path(directory))
 
     @classmethod
     async def reclaim_unrecorded(cls, say: Callable[[str], None]) -> None:

@@ -19,9 +19,11 @@ def test_a_daemon_that_was_stuck_stays_a_problem_even_for_a_new_agent(tmp_path, 
         os.waitpid(pid, os.WUNTRACED)
         with monkeypatch.context() as patch:
             patch.setattr(control_socket, "_TIMEOUT_S", 0.01)
-            assert layers.find_problems() == ["the launcher daemon failed: timed out"]
+            assert layers.find_problems() == ["the daemon of the launcher failed: timed out"]
         os.kill(pid, signal.SIGCONT)
-        assert FaultLayers(tmp_path, tmp_path / "data").find_problems() == ["the launcher daemon failed: timed out"]
+        assert FaultLayers(tmp_path, tmp_path / "data").find_problems() == [
+            "the daemon of the launcher failed: timed out"
+        ]
     finally:
         layers.remove()
     assert [*tmp_path.iterdir()] == []
