@@ -53,11 +53,12 @@ def _format_table_row(row: _FaultListing) -> tuple[Cell, ...]:
 
 
 def _describe_fault(fault: type[Fault]) -> _FaultListing:
+    examples = {**{name: parameter.example for name, parameter in fault.parameters.items()}, **fault.text_parameters}
     return _FaultListing(
         fault=fault.name,
         does=fault.about,
         choices=[f"{choice}: {' '.join(options)}" for choice, options in fault.choices.items()],
-        parameters=[f"{name}={parameter.example}" for name, parameter in fault.parameters.items()],
+        parameters=[f"{name}={example}" for name, example in examples.items()],
         environments=[
             name for name, environment in ENVIRONMENTS.items() if fault.capability in environment.capabilities
         ],

@@ -40,6 +40,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """What the machine must provide, in a few words."""
     proof: ClassVar[str]
     """The evidence that proves it, in a few words."""
+    unproved_hint: ClassVar[str] = ""
+    """A likely reason why there is no evidence at all."""
     may_break: ClassVar[str] = "nothing outside the node"
     """What else on the machine the fault may harm."""
     capability: ClassVar[Capability]

@@ -54,7 +54,7 @@ _DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
 
 
 def describe_evidence(fault: FaultRow) -> str:
-    """Return the fault's evidence, such as `held n1 412; lost n1 8,192 bytes in 2 files`, or `none`."""
+    """Return the fault's evidence, such as `writes n1 412; lost n1 8,192 bytes in 2 files`, or `none`."""
     measurements = dict(fault.evidence or {})
     for name, records in measurements.items():
         describe = _DESCRIBE_RECORD.get((fault.fault, name))

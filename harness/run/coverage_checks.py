@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from splitbrain.checkers.history import Event, Key, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.nemesis.record import describe_missed_processes, unproved_nodes
 from splitbrain.harness.run.check_result import Check
@@ -127,4 +128,5 @@ def _describe_unproved_fault(row: FaultRow) -> str:
     if row.evidence:
         partly = f"was only partly effective: {describe_missed_processes(row.evidence)}no evidence at"
         return f"{fault} {partly} {', '.join(unproved_nodes(row.evidence))} ({request})"
-    return f"{fault} had no effect: no evidence of {request}"
+    hint = fault_type(row.fault).unproved_hint
+    return f"{fault} had no effect: no evidence of {request}{hint and f'; {hint}'}"

@@ -60,9 +60,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str:
-        return (
-            "it needs a program that splitbrain starts, which --env attach does not: set `image` and use --env docker"
-        )
+        return "it needs a program that splitbrain starts, but these run already: set `image` and use --env docker"
 
     def _role_containers(self, node: Node) -> Mapping[str, str]:
         return {NO_ROLE: self._hosts[node]}

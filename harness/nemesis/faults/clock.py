@@ -96,6 +96,7 @@ class ClockFault(NodeFault, frozen=True, kw_only=True):
     about = "shifts or steps the node's clock, changes its rate, or strobes it"
     requires = "x86-64, seccomp and ptrace, unless the service has its own node clock or uses libfaketime"
     proof = "the times that the node reads from its clock, against true time, during and after the fault"
+    unproved_hint = "the program may not have read any clock meanwhile"
     capability = Capability.CLOCK
     capability_by_kind = {"rate": Capability.CLOCK_RATE, "strobe": Capability.CLOCK_RATE}
     choices = {"kind": {"offset": 2, "step": 2, "rate": 4, "strobe": 1}, "target": TARGET_WEIGHTS}

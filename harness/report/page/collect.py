@@ -496,7 +496,7 @@ def _build_loss_table(faults: Sequence[FaultRow]) -> Table:
     ]
     if len(rows) > _MAX_LOSS_ROWS:
         rows[_MAX_LOSS_ROWS:] = [("", "", f"({len(rows) - _MAX_LOSS_ROWS:,} more rows, from {RESULTS})", "")]
-    return Table("Lost in power failures", ("at", "node", "file or directory operation", "outcome"), rows)
+    return Table("Lost in power failures", ("fault ended", "node", "file or directory operation", "outcome"), rows)
 
 
 def _format_seconds(ms: float | None) -> str:

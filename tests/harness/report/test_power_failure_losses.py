@@ -33,7 +33,7 @@ def display(tmp_path_factory):
 
     def render(*losses):
         fault = {"fault": "disk", "asked": "disk:lose", "resolved": "lose disk of n1", "begin": 0.2, "end": 0.7}
-        faults = [{**fault, "evidence": {"held": {"n1": 3}, "lost": lost}} for lost in losses]
+        faults = [{**fault, "evidence": {"writes": {"n1": 3}, "lost": lost}} for lost in losses]
         (directory / "results.json").write_text(json.dumps({**results, "faults": faults}))
         return build_report(directory).render_html(), render_run_details(store, row, read_results(directory))
 
@@ -44,7 +44,7 @@ def test_each_lost_file_and_directory_operation_is_listed(display):
     page, lines = display({"n1": LOSS, "n2": NO_LOSS})
     assert "<tr><td>0.7 s</td><td>n1</td><td>wal/0.wal</td><td>8,192 bytes lost</td></tr>" in page
     assert "<td>rename tmp -&gt; state</td><td>undone</td>" in page
-    summary = "evidence: held n1 3; lost n1 8,292 bytes in 2 files and 1 directory operation, n2 nothing"
+    summary = "evidence: writes n1 3; lost n1 8,292 bytes in 2 files and 1 directory operation, n2 nothing"
     items = ["n1  wal/0.wal: 8,192 bytes lost", "n1  db: 100 bytes lost", "n1  rename tmp -> state: undone"]
     assert "\n".join([summary, *items]) in "\n".join(line.strip() for line in lines)
 
