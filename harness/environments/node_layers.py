@@ -23,11 +23,9 @@ from splitbrain.harness.environments.clock_option import MONOTONIC
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 
-_RESUME_S = 1.0
-"""How long a node gets to resume syncing after its syncs have failed, before it is restarted."""
-
 _NOTHING_WRITTEN = "no node wrote anything under node.data: keep the system's data there, or leave out disk faults"
-_EINTR_PATTERN = r"(?i)interrupted system call|\bEINTR\b"
+_ERROR_LINES = 3
+"""How many of a node's last lines may give the error with which it exited."""
 
 
 class AgentCall(Protocol):
@@ -59,6 +57,7 @@ class NodeLayers:
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._installed: frozenset[str] = frozenset()
         self._disks: dict[Node, DiskSetting] = {}
+        self._nodes_with_errors: set[Node] = set()
         self._error_output: dict[Node, list[OutputRange]] = {}
 
     @property
@@ -108,31 +107,34 @@ class NodeLayers:
             await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
-        """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it."""
-        await self._repair_disk(node)
+        """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it.
+
+        A volatile disk loses power when it stops being volatile.
+        """
+        previous = self._disks.get(node, DiskSetting())
+        if previous != DiskSetting() and not (previous.volatile and setting.volatile):
+            await self._repair_disk(node, previous)
         if setting == DiskSetting():
             return
         self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
-        if setting.causes_errors:
-            self._error_output.setdefault(node, []).append(OutputRange(await self._count_printed_bytes(node), math.inf))
+        if setting.causes_errors and node not in self._nodes_with_errors:
+            begin = await self._count_printed_bytes(node)
+            self._error_output.setdefault(node, []).append(OutputRange(begin, math.inf))
+            self._nodes_with_errors.add(node)
         await self._set_faults(node, setting)
         if setting.corrupt:
             await self._kill_and_damage(node, "corrupt")
 
-    async def _repair_disk(self, node: Node) -> None:
-        """End the disk's fault, if it has one. For a volatile disk, this is when the power fails."""
-        setting = self._disks.get(node, DiskSetting())
-        if setting == DiskSetting():
-            return
+    async def _repair_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.volatile:
             await self._kill_and_damage(node, "lose_power", torn=setting.torn, posix=setting.posix is True)
-        await self._set_faults(node, DiskSetting())
-        # Many correct programs stay read-only after a disk error, until an operator restarts them.
-        if setting.causes_errors and not (setting.sync_error and await self._resumes_syncing(node)):
+        if node in self._nodes_with_errors:
+            # Many correct programs stop serving after a disk error, until an operator restarts them.
             await self._environment.kill(node)
             await self._call(node, DISK, "repair" if setting.corrupt else "keep_failed_writes")
-        if setting.causes_errors:
             await self._close_error_output(node, setting)
+            self._nodes_with_errors.remove(node)
+        await self._set_faults(node, DiskSetting())
         self._disks[node] = DiskSetting()
 
     async def _set_faults(self, node: Node, setting: DiskSetting) -> None:
@@ -144,22 +146,11 @@ class NodeLayers:
         arguments |= {"seed": secrets.randbits(32), "spared": self._spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
 
-    async def _resumes_syncing(self, node: Node) -> bool:
-        """Return whether the node carries on by itself. It is then responsible for the writes that had failed."""
-        if not await self._environment.is_running(node):
-            return False
-        before = await self._read_state(node)
-        await self._environment.sleep(_RESUME_S)
-        return (await self._read_state(node)).syncs > before.syncs and await self._environment.is_running(node)
-
-    async def _read_state(self, node: Node) -> DiskLayerState:
-        return (await self._environment.observe(node)).get(DiskLayerState)
-
     async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
         """End the node's last range in `error_output`. If it may have copied corrupted data, the rest is in doubt."""
         ranges, end = self._error_output[node], await self._count_printed_bytes(node)
         ranges[-1] = ranges[-1]._replace(end=end)
-        if setting.corrupt and (await self._read_state(node)).writes_after_misread:
+        if setting.corrupt and (await self._environment.observe(node)).get(DiskLayerState).writes_after_misread:
             ranges.append(OutputRange(end, math.inf, is_certain=False))
 
     @property
@@ -177,8 +168,8 @@ class NodeLayers:
             for node, problems in zip(nodes, msgspec.convert(replies, list[list[str]]), strict=True):
                 if problems:
                     return f"{node}: {short(problems[0], 300)}"
-            if is_final and (interrupted := await self._find_interrupted_call(nodes)):
-                return interrupted
+            if side_effect := await self._find_side_effect(nodes):
+                return side_effect
             if is_final and self._disks:
                 counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in nodes)
                 if not any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]])):
@@ -187,10 +178,15 @@ class NodeLayers:
             return f"the fault layers could not be checked: {failure}"
         return None
 
-    async def _find_interrupted_call(self, nodes: Sequence[Node]) -> str | None:
-        """Describe a node that exited because of EINTR. Under the launcher, even execve can fail with that."""
+    async def _find_side_effect(self, nodes: Sequence[Node]) -> str | None:
+        """Describe a node that exited with an error that it would not get without the layers."""
         for node in nodes:
             for ending in await self._environment.unexpected_exits(node):
-                if ending.last_lines and re.search(_EINTR_PATTERN, line := ending.last_lines[-1]):
-                    return f"{node} exited after a signal interrupted a call that the layers intercept: {short(line)}"
+                for line in ending.last_lines[-_ERROR_LINES:]:
+                    if re.search(r"(?i)interrupted system call|\bEINTR\b", line):
+                        return (
+                            f"{node} exited after a signal interrupted a call that the layers intercept: {short(line)}"
+                        )
+                    if self.has_disk and re.search(r"(?i)cross-device link|\bEXDEV\b", line):
+                        return f"{node} exited because node.data is a separate mount; create files in it: {short(line)}"
         return None

@@ -6,7 +6,7 @@ import socket
 from splitbrain import System, Versioned
 
 SERVER = """
-import json, os, signal, socketserver, subprocess, sys, threading, time, zlib
+import ctypes, json, os, signal, socketserver, sys, threading, time, zlib
 
 port, mode = int(sys.argv[1]), sys.argv[2]
 path = "log" if mode == "elsewhere" else "data/log"
@@ -38,6 +38,9 @@ def write(key, value):
         os.write(log, b"%d %s\\n" % (zlib.crc32(text), text))
         if mode == "sync-call":
             os.sync()
+        elif mode == "retries":
+            while ctypes.CDLL(None).fsync(log):
+                time.sleep(0.01)
         elif mode not in ("no-sync", "kills-layer"):
             os.fsync(log)
     except OSError as error:
@@ -68,7 +71,17 @@ socketserver.ThreadingTCPServer.request_queue_size = 100
 socketserver.ThreadingTCPServer(("", port), Handler).serve_forever()
 """
 
-MODES = ("fsync", "no-sync", "sync-call", "elsewhere", "read-only", "marks-corruption", "kills-layer", "interrupted")
+MODES = (
+    "fsync",
+    "no-sync",
+    "sync-call",
+    "elsewhere",
+    "read-only",
+    "marks-corruption",
+    "kills-layer",
+    "interrupted",
+    "retries",
+)
 
 
 class LoggedRegister(System):

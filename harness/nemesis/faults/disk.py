@@ -16,6 +16,7 @@ from splitbrain.harness.nemesis.injection_interface import Injection, Observatio
 from splitbrain.harness.nemesis.parameter_units import time_ms
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),
@@ -55,6 +56,12 @@ _REFUSED_WRITE_TIMEOUT_NS = 800_000_000
 disk counts as proved even if every write still fitted.
 """
 
+_STALL_S, _STALLED_SYNC_MS = 0.2, 3000.0
+"""With the disk layer, syncs hang for a moment before the power fails, instead of being slow all along. Slow syncs make
+all operations overlap, and a lost write could then be linearized before the one that preceded it.
+"""
+_RETRIED_SYNC_MS = 200.0
+
 _CORRUPT_START_TIMEOUT_NS = 3_000_000_000
 """After this time, a node that has read the flipped bit and neither answers nor exits counts as refusing to start."""
 
@@ -92,9 +99,25 @@ class FaultyDisks(Injection, frozen=True):
             await environment.start(node)
 
         if self.setting.volatile and not environment.is_simulated:
+            await self._prepare_power_failure(environment)
             # Real nodes take time to kill, and one that was back early would recover its data from the others.
             await environment.on_all(self.nodes, environment.kill)
         await environment.on_all(self.nodes, repair)
+
+    async def _prepare_power_failure(self, environment: FaultActions) -> None:
+        """Make the last moments before the power fails likely to expose a bug."""
+
+        async def delay_syncs(delay_ms: float, duration_s: float) -> None:
+            setting = replace(self.setting, sync_error=False, sync_delay_ms=delay_ms)
+            await environment.on_all(self.nodes, lambda node: environment.set_disk(node, setting))
+            await environment.sleep(duration_s)
+
+        if self.setting.sync_error and self.setting.posix is True:
+            # Time for one sync, which a node that retries the failed one takes for a success.
+            await delay_syncs(_RETRIED_SYNC_MS, 1.5 * _RETRIED_SYNC_MS / 1000)
+        elif self.setting.sync_error or self.setting.sync_delay_ms:
+            return
+        await delay_syncs(_STALLED_SYNC_MS, _STALL_S)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Return how much the kind's counter has grown on each node.
@@ -106,10 +129,10 @@ class FaultyDisks(Injection, frozen=True):
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
             for node in self.nodes
         )
-        if self._has_layer(observed) and self.kind == "corrupt":
+        if _has_layer(observed.before) and self.kind == "corrupt":
             return self._build_corruption_evidence(observed, counts)
-        if self._has_layer(observed) and self.kind in _POWER_FAILURES:
-            return {counter: counts} if counts else None  # a node that writes nothing loses power all the same
+        if _has_layer(observed.before) and self.kind in _POWER_FAILURES:
+            return {"writes": counts} if counts else None  # a node that writes nothing loses power all the same
         if self.kind == "full" and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
             waited = observed.now.time_ns - observed.before.time_ns >= _REFUSED_WRITE_TIMEOUT_NS
@@ -119,7 +142,7 @@ class FaultyDisks(Injection, frozen=True):
 
     def undo_evidence(self, observed: Observations) -> Evidence:
         """Return what the disk layer has lost in a power failure, or which nodes may have spread a corruption."""
-        if not self._has_layer(observed):
+        if not _has_layer(observed.before):
             return {}
         if self.setting.volatile:
             return {"lost": self._collect_damage(observed)}
@@ -128,9 +151,6 @@ class FaultyDisks(Injection, frozen=True):
             for node in self.nodes
         )
         return {_UNREPAIRED: unrepaired} if self.kind == "corrupt" and unrepaired else {}
-
-    def _has_layer(self, observed: Observations) -> bool:
-        return any(observation.get(DiskLayerState).is_installed for observation in observed.before.nodes.values())
 
     def _build_corruption_evidence(self, observed: Observations, misread: Mapping[Node, int]) -> Evidence | None:
         """Return the flipped bit of each node that has tried to start since.
@@ -172,6 +192,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
     about = "slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes"
     requires = "FUSE and seccomp, unless the service has its own file layer"
     proof = "counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space"
+    unproved_hint = "the program may not have written or synced anything under node.data meanwhile"
     capability = Capability.DISK
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}
@@ -207,6 +228,8 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         setting = _KINDS[self.kind]
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)
+        elif self.kind in _POWER_FAILURES and _has_layer(view.now):
+            setting = replace(setting, sync_delay_ms=0.0)
         if self.model == "posix" and setting.volatile:
             setting = replace(setting, posix=True)
         # A fault on a disk that receives no writes could not be proved.
@@ -230,6 +253,10 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             node for node in layered if not (layered[node].syncs if needs_syncs else nodes[node].get(DiskCounts).held)
         ]
         return view if len(idle) == len(nodes) else view.without(idle)
+
+
+def _has_layer(cluster: ClusterObservation) -> bool:
+    return any(observation.get(DiskLayerState).is_installed for observation in cluster.nodes.values())
 
 
 def list_unrepaired_nodes(evidence: Evidence | None) -> list[Node]:

@@ -35,7 +35,7 @@ def test_a_power_failure_loses_what_was_not_synced_and_says_from_which_file(run,
 
 @pytest.mark.parametrize(
     ("mode", "nemesis"),
-    [("fsync", "disk:torn:model=posix"), ("sync-call", "disk:lose"), ("read-only", "disk:full")],
+    [("fsync", "disk:torn:model=posix"), ("sync-call", "disk:lose"), ("read-only", "disk:fail")],
 )
 def test_a_correct_program_survives_and_idle_nodes_are_not_targeted(run, mode, nemesis):
     results = run(mode, f"{nemesis}:majority", nodes=2)
@@ -43,7 +43,7 @@ def test_a_correct_program_survives_and_idle_nodes_are_not_targeted(run, mode, n
     assert {node for fault in results["faults"] for node in fault["nodes"]} == {"n1"}
 
 
-@pytest.mark.parametrize("nemesis", ["disk:fail", "disk:corrupt"])
+@pytest.mark.parametrize("nemesis", ["disk:full", "disk:corrupt"])
 def test_a_panic_that_a_disk_error_explains_is_not_a_failure(run, tmp_path, nemesis):
     results = run("fsync", nemesis)
     assert (results["verdict"], results["exits"]) == ("valid", []), results["reason"]
@@ -59,15 +59,16 @@ def test_a_node_may_refuse_for_good_to_start_on_corrupted_data(run):
 @pytest.mark.parametrize(
     ("mode", "reason"),
     [
-        ("kills-layer", "n1: the disk_layer daemon has died"),
+        ("kills-layer", "n1: the daemon of the disk layer has died"),
         ("elsewhere", "no node wrote anything under node.data"),
         ("interrupted", "n1 exited after a signal interrupted a call"),
     ],
 )
-def test_the_system_is_not_blamed_if_the_layer_fails_or_misses_its_data(run, mode, reason):
+def test_the_system_is_not_blamed_if_the_layer_fails_or_misses_its_data(run, tmp_path, mode, reason):
     results = run(mode, "disk:lose")
     assert (results["verdict"], reason in results["reason"]) == ("unknown", True), results["reason"]
     assert "invalid" not in [check["verdict"] for check in results["checks"].values()]
+    assert [*(tmp_path / "run" / "n1").rglob(".*")] == []
 
 
 def test_the_evidence_of_a_clock_fault_is_the_time_that_the_program_read(run):

@@ -1,0 +1,51 @@
+"""The order of the steps with which a power failure ends on real nodes."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from splitbrain.harness.environments.base import DiskSetting
+from splitbrain.harness.nemesis.faults.disk import FaultyDisks
+
+
+class RecordingNodes:
+    is_simulated = False
+
+    def __init__(self):
+        self.steps = []
+
+    async def on_all(self, nodes, action):
+        for node in nodes:
+            await action(node)
+
+    async def set_disk(self, node, setting):
+        if node == "n1" and setting.volatile:
+            assert not setting.sync_error
+            self.steps.append("stall" if setting.sync_delay_ms > 1000 else "let one sync succeed")
+
+    async def sleep(self, seconds):
+        pass
+
+    async def kill(self, node):
+        self.steps.append(f"kill {node}")
+
+    async def start(self, node):
+        self.steps.append(f"start {node}")
+
+
+@pytest.mark.parametrize(
+    ("setting", "first_steps"),
+    [
+        ({}, ["stall"]),
+        ({"sync_delay_ms": 20}, []),
+        ({"sync_error": True}, []),
+        ({"sync_error": True, "posix": True}, ["let one sync succeed", "stall"]),
+    ],
+)
+def test_all_nodes_are_down_before_the_first_is_back(setting, first_steps):
+    nodes = RecordingNodes()
+    asyncio.run(FaultyDisks(("n1", "n2"), "lose", DiskSetting(volatile=True, **setting)).undo(nodes))
+    before_start = nodes.steps[: nodes.steps.index("start n1")]
+    assert list(dict.fromkeys(before_start)) == [*first_steps, "kill n1", "kill n2"]
