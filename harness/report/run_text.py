@@ -171,12 +171,12 @@ def _render_counts(results: Results) -> list[str]:
     operations = results.operations
     counts = Counter(row.fault for row in results.faults)
     faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
-    skipped: dict[str, list[str]] = {}
+    skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():
-        skipped.setdefault(reason, []).append(name)
+        skipped.setdefault((name.partition(":")[0], reason), []).append(name)
     return [
         "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
         f"faults         {faults}",
-        *(f"skipped        {', '.join(names)}: {reason}" for reason, names in skipped.items()),
+        *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
     ]

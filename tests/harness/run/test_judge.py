@@ -204,7 +204,9 @@ def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     results = judge(a_test("kill", "memory", "disk"), Findings(unserved=[], skipped=skipped), events(*WRITE, *KILL), 1)
     assert results.verdict == Verdict.VALID
     assert results.skipped == skipped
-    assert "memory: sim lacks memory here" in render(a_test(), results, Path("store/run"))
+    text = render(a_test(), results, Path("store/run"))
+    assert "memory: sim lacks memory here" in text
+    assert f"skipped        {', '.join(kinds)}: sim lacks memory here" in text
 
 
 @pytest.mark.parametrize(
