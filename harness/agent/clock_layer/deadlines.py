@@ -68,7 +68,7 @@ def repeat_with_true_deadline(
     try:
         now_ns = time.clock_gettime_ns(deadline.clock)
     except OSError:  # An alarm clock needs hardware, and the kernel refuses the call without it.
-        notification.proceed()
+        notification.continue_call()
         return
     true_ns = generation.skews[deadline.clock].translate_deadline(deadline.shown_ns, now_ns)
     true_ns = min(max(1, true_ns), _NEVER_S * NS_PER_S)

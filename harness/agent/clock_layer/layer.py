@@ -51,14 +51,14 @@ class ClockLayer:
         """Answer a call that these rules have reported, now or in another thread."""
         if notification.call in _EXEC_CALLS:
             if self._installer.is_following(notification.thread):
-                notification.proceed()
+                notification.continue_call()
             else:
                 run_in_thread(self._installer.follow_execve, notification)
         elif notification.call == _DUP:
             try:
                 notification.return_descriptor(self.page.descriptor)
             except OSError as error:
-                notification.fail(error.errno or errno.EIO)
+                notification.return_error(error.errno or errno.EIO)
         elif notification.call in (_GETTIMEOFDAY, _TIME, _CLOCK_GETTIME):
             self._attempt("a clock read", notification, lambda: self._answer_read(notification))
         else:
@@ -73,14 +73,14 @@ class ClockLayer:
             # EIO means that a held thread has no room on its stack. Other errors may only mean that it was killed.
             if error.errno == errno.EIO or notification.is_waiting():
                 self._report(f"{subject} of {program} could not be translated: {error.strerror}")
-            notification.proceed()
+            notification.continue_call()
 
     def _translate_deadline(self, notification: Notification) -> None:
         form, generation = self._timed_calls.identify(notification), self.page.current
         deadline = read_deadline(notification, form, generation)
         # A program without the stub has the true time, and was reported when it started.
         if deadline is None or self._installer.find_vdso(notification.thread) is None:
-            notification.proceed()
+            notification.continue_call()
             return
         run_in_thread(
             self._attempt,
@@ -94,20 +94,20 @@ class ClockLayer:
         clock = ctypes.c_int(notification.arguments[0]).value if notification.call == _CLOCK_GETTIME else REALTIME
         vdso = self._installer.find_vdso(notification.thread)
         if vdso is None:
-            notification.proceed()
+            notification.continue_call()
         elif 0 <= notification.instruction_pointer - vdso < self._vdso.size:
             # The stub wants the true time, and the vDSO cannot read this clock by itself on this machine.
             self.page.bypass_vdso(clock)
-            notification.proceed()
+            notification.continue_call()
         else:
             try:
                 result = _write_time(notification, *self.page.read_for_node(clock))
             except OSError as error:
                 if error.errno not in (errno.EFAULT, errno.EINVAL):
                     raise
-                notification.fail(error.errno)
+                notification.return_error(error.errno)
             else:
-                notification.succeed(result)
+                notification.return_result(result)
 
 
 def _write_time(notification: Notification, seconds: int, nanoseconds: int) -> int:

@@ -60,13 +60,13 @@ class StubInstaller:
             with hold_caller(notification) as tracee, tracee.signals_blocked():
                 if self._run_execve(tracee):
                     self._install_or_report(tracee)
-        except ProcessLookupError:
+        except ProcessLookupError:  # it was killed, or left the call and will be reported again: no program is missed
             pass
         except PermissionError as error:
             parent = name_program(notification.thread)
             if notification.is_waiting():
                 self._report(f"the clock of a program that {parent} started could not be skewed: {error.strerror}")
-            notification.proceed()
+            notification.continue_call()
 
     def _run_execve(self, tracee: Tracee) -> bool:
         """Let the thread repeat its execve. Return whether it has a new program, and is at the end of the call."""

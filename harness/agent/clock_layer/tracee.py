@@ -205,7 +205,7 @@ def hold_caller(notification: Notification) -> Iterator[Tracee]:
         try:
             is_in_call = notification.is_waiting()  # If so, it cannot leave the call any more without stopping.
             tracee.interrupt()
-            notification.fail(ERESTARTNOINTR)
+            notification.return_error(ERESTARTNOINTR)
             tracee.wait()
             if not is_in_call:
                 raise ProcessLookupError

@@ -129,8 +129,8 @@ class Daemon:
             self._disk.store.destroy()
 
     def _find_files(self, paths: Collection[str]) -> list[File]:
-        found = self._disk.root.walk() if paths else ()
-        return [inode for path, inode in found if isinstance(inode, File) and os.fsdecode(path) in paths]
+        entries = self._disk.root.walk() if paths else ()
+        return [inode for path, inode in entries if isinstance(inode, File) and os.fsdecode(path) in paths]
 
     def _collect_mapped_pages(self) -> None:
         """Have the kernel send the dirty pages of shared mappings. `syncfs` would not wait until they have arrived."""

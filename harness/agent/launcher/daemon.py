@@ -154,9 +154,9 @@ class Daemon:
         except OSError as error:
             if notification.is_waiting():  # nothing was promised to a process that has been killed
                 self._report(f"a sync did not reach the disk layer: {error}")
-            notification.fail(errno.EIO)
+            notification.return_error(errno.EIO)
         else:
-            notification.succeed()
+            notification.return_result()
 
 
 def _write_executable(path: Path) -> None:

@@ -105,15 +105,15 @@ class Notification:
         """Return whether the call is unanswered, which also proves that `thread` still names the caller."""
         return self.listener.request(_ID_VALID, _ID.pack(self.identifier))
 
-    def proceed(self) -> bool:
+    def continue_call(self) -> bool:
         """Let the kernel carry out the call."""
         return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, 0, 0, _FLAG_CONTINUE))
 
-    def succeed(self, result: int = 0) -> bool:
+    def return_result(self, result: int = 0) -> bool:
         """End the call with a result, without carrying it out."""
         return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, result, 0, 0))
 
-    def fail(self, error: int) -> bool:
+    def return_error(self, error: int) -> bool:
         """End the call with an error number, without carrying it out."""
         return self.listener.request(_SEND, _RESPONSE.pack(self.identifier, 0, -error, 0))
 
