@@ -19,7 +19,7 @@ AnySystem = System | type[System]
 
 def list_unsupported(system: AnySystem, clock: str) -> list[str]:
     """Return the faults for which the system would need a layer, given the option `--clock`."""
-    lacks = system.lacks - {Capability.CLOCK} if clock == LIBFAKETIME else system.lacks
+    lacks = missing_capabilities(system, clock)
     return [name for name in LAYER_CAPABILITIES if fault_type(name).capability in lacks]
 
 

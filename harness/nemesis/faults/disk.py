@@ -42,7 +42,7 @@ _STOPS_NODES = ("fail", "full", "corrupt", "fail-lose")
 """A node exits at the first write that fails or is refused, and does not start on a damaged log."""
 
 _POWER_FAILURES = ("lose", "torn")
-"""Syncs are slow until the power fails, or there would be little to lose."""
+"""With a node's own file layer, syncs are slow until the power fails, or there would be little to lose."""
 
 MODEL: Final = "model"
 """The option that says what a power failure may lose with the disk layer."""
@@ -113,7 +113,7 @@ class FaultyDisks(Injection, frozen=True):
             await environment.sleep(duration_s)
 
         if self.setting.sync_error and self.setting.posix is True:
-            # Time for one sync, which a node that retries the failed one takes for a success.
+            # Time for one sync, which a node that retries the failed one treats as a success.
             await delay_syncs(_RETRIED_SYNC_MS, 1.5 * _RETRIED_SYNC_MS / 1000)
         elif self.setting.sync_error or self.setting.sync_delay_ms:
             return
