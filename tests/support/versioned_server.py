@@ -10,9 +10,13 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems.base import System
 
 _SERVER = """
-import http.server, pathlib, signal, sys
+import http.server, os, pathlib, signal, sys
 port, version = int(sys.argv[1]), sys.argv[2]
-signal.signal(signal.SIGTERM, lambda *_: print(version, "shuts down", flush=True) or sys.exit())
+
+def log(text):  # not with print, which raises if a signal handler calls it while it is running
+    os.write(1, f"{version} {text}\\n".encode())
+
+signal.signal(signal.SIGTERM, lambda *_: log("shuts down") or sys.exit())
 if version == "broken":
     sys.exit("unknown data format")
 
@@ -28,7 +32,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def reply(self, body):
         self.wfile.write(b"HTTP/1.0 200 OK\\r\\nContent-Length: %d\\r\\n\\r\\n%s" % (len(body), body))
-        print(version, "served", flush=True)
+        log("served")
 
 http.server.HTTPServer(("", port), Handler).serve_forever()
 """
