@@ -40,7 +40,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """The result of shrinking. If `after` is None, the failure was not reproduced, and there is no shrunk run.
 
     `minimal` means that, with this seed, no single fault can be removed. `notes` list what could not be reduced or
-    confirmed.
+    confirmed. `original` is the path of the run or the artefact that was shrunk.
     """
 
     recorded_signature: Signature
@@ -55,6 +55,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     cpu_s: float
     seed: int | None = None
     digest: str | None = None
+    original: str | None = None
     run: str | None = None
     artefact: str | None = None
     command: str | None = None
