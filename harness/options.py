@@ -249,6 +249,9 @@ class Options(Settings, frozen=True, kw_only=True):
     close_timeout: Annotated[
         float | None, Option("Seconds that the clients may take to close; by default 2, or as the adapter sets")
     ] = None
+    fail_fast: Annotated[
+        bool, Option("End the main phase as soon as a violation is visible; the run still heals, reads and checks")
+    ] = False
     drop_data: Annotated[bool, Option("Delete the nodes' data directories after the run; their logs are kept")] = False
 
 

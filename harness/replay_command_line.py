@@ -35,7 +35,7 @@ SENSITIVE_SETTINGS = ("base_image", "subnet", "identity", "known_hosts", "accept
 """The settings that are never taken from a record: the image that runs as root, the subnet, and SSH trust."""
 
 
-def sensitive_settings(test: RecordedTest) -> dict[str, object]:
+def sensitive_settings(test: RecordedTest | options.Settings) -> dict[str, object]:
     """Return the test's `SENSITIVE_SETTINGS` that differ from their defaults."""
     values = {name: getattr(test, name) for name in SENSITIVE_SETTINGS}
     return {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
@@ -47,13 +47,21 @@ def user_code_flags(system: str, workload: str) -> list[str]:
     return [*flags, *([f"--workload {shell(workload)}"] if WORKLOADS.is_user_code(workload) else [])]
 
 
-def replay_command(recorded: str, test: RecordedTest) -> str:
-    """Return the command that replays a run or an artefact of the test.
+def list_confirmations(test: RecordedTest) -> list[str]:
+    """Return the shell-quoted flags for the test's user code, hosts and sensitive settings.
 
-    It spells out user code, hosts and sensitive settings, since a replay does not take those from the record.
+    A command that runs a record must spell these out, since it does not take them from the record.
     """
     host_flags = [] if test.hosts is None else [f"--hosts {shell(test.hosts)}"]
     settings = map(shell, options.to_arguments(sensitive_settings(test)))
-    return " ".join(
-        ["splitbrain replay", shell(recorded), *user_code_flags(test.system, test.workload), *host_flags, *settings]
-    )
+    return [*user_code_flags(test.system, test.workload), *host_flags, *settings]
+
+
+def replay_command(recorded: str, test: RecordedTest) -> str:
+    """Return the command that replays a run or an artefact of the test."""
+    return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test)])
+
+
+def scenario_command(file: str, test: RecordedTest) -> str:
+    """Return the command that runs a scenario file that was written for the test."""
+    return " ".join(["splitbrain run --scenario", shell(file), *list_confirmations(test)])

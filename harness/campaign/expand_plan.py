@@ -40,6 +40,7 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
         **{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]},
         **{name: getattr(plan, f"{name}_s") for name in Timeouts._fields},
         time_limit=plan.time_limit_s,
+        fail_fast=plan.fail_fast,
         drop_data=plan.drop_data,
     )
 

@@ -271,9 +271,12 @@ class StoreBudget(_StrictModel):
 
 
 class Shrink(_StrictModel):
-    """CPU seconds for shrinking new failures, all together; 0 switches it off."""
+    """The time for shrinking new failures, all together; 0 switches it off."""
 
     budget_s: Annotated[float, Field(ge=0, le=MAX_SECONDS)] = 60.0
+    """CPU seconds for the built-in Raft, in the simulator."""
+    wall_s: Annotated[float, Field(ge=0, le=MAX_SECONDS)] = 0.0
+    """Seconds for all other systems, on fresh clusters."""
 
 
 class Coverage(_StrictModel):
@@ -316,6 +319,8 @@ class Plan(_StrictModel):
     recovery_timeout_s: Duration | None = None
     status_timeout_s: Duration | None = None
     close_timeout_s: Duration | None = None
+    fail_fast: StrictBool = False
+    """Whether to end the main phase of a run as soon as a violation is visible."""
     drop_data: StrictBool = False
     """Whether to delete the nodes' data directories after each run."""
     budget: Budget = Budget()

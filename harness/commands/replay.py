@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any
@@ -19,13 +20,15 @@ from splitbrain.harness.commands.console.flags_from_option_table import option_p
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
+from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
 from splitbrain.harness.run.first_replay_difference import Difference, first_difference, have_same_history
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
-from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, read_artefact
+from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, list_failures, read_artefact
 from splitbrain.harness.run.replay_outcomes import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.test import Test, validate_test
@@ -44,6 +47,7 @@ def replay_command(
     aim_anew: Annotated[
         bool, Flag("--aim-anew", help="Choose fault targets again: the current leader, not the recorded node.")
     ] = False,
+    fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False,
     bisect: Annotated[bool, Flag("--bisect", help="Exit codes for git bisect run: 0 good, 1 bad, 125 skip.")] = False,
     system: Annotated[
         str | None, Flag(help="The custom adapter, if any. For safety, code named in the artefact is not run.")
@@ -58,7 +62,8 @@ def replay_command(
     """Re-run a recorded test and report whether the failure reproduces.
 
     In the simulator, the run is repeated exactly and its digest must match. On real nodes, or in another environment,
-    the recorded faults are injected at the same times into the same nodes, and failures are counted. Exits with 0 if
+    the recorded faults are injected at the same times into the same nodes, and failures are counted. A scenario is
+    played again. Exits with 0 if
     valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 if this version or
     machine cannot run the test, and with 254 only if the file is not an artefact.
     """
@@ -73,6 +78,10 @@ def replay_command(
     definition = with_hosts(with_code(artefact.definition, system, workload), env, hosts)
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
+    if fail_fast and not definition.fail_fast:  # the replay may end sooner, so its digest cannot be compared
+        artefact = msgspec.structs.replace(
+            artefact, definition=msgspec.structs.replace(definition, fail_fast=True), digest=None
+        )
     recorded = path if path.is_dir() else path.parent
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
     if bisect:
@@ -110,8 +119,8 @@ class Replay:
             results = execute(test, directory, self.terminal)
             self.runs.append((directory, results))
             if times > 1:
-                failure = first_signature(results)
-                self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failure or results.reason}")
+                failures = "; ".join(map(str, list_failures(results)))
+                self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failures or results.reason}")
 
     def _build_test(self, number: int) -> Test:
         """Return the validated test for replay `number`, counted from 0."""
@@ -179,7 +188,7 @@ class Replay:
             directory, results = self.runs[0]
             print_results(self._build_test(0), results, directory, self.terminal)
         self.terminal.lines(self._render_digest_lines())
-        self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}")
+        self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}{self.format_other_failures()}")
 
     def _render_digest_lines(self) -> list[str]:
         """Return lines that compare the first replay's digest with the recorded one, and show any difference."""
@@ -213,6 +222,18 @@ class Replay:
         same = find_recurrence(self.artefact.failure, self.outcomes[0])
         return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
 
+    def format_other_failures(self) -> str:
+        """Return the end of a summary: the first failure of each check, except the one that the summary names."""
+        recorded, counts = self.artefact.failure, Counter[Signature]()
+        names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment) and not self.has_diverged
+        for results in self.outcomes:
+            named = (recorded and find_recurrence(recorded, results)) or (names_any and first_signature(results))
+            counts.update(
+                failure for failure in list_failures(results) if not named or failure.checker != named.checker
+            )
+        others = [f"{failure} in {count}" if len(self.runs) > 1 else str(failure) for failure, count in counts.items()]
+        return f"; also failed: {'; '.join(others)}" if others else ""
+
     def _to_json_object(self) -> dict[str, object]:
         return {
             "verdict": self.verdict,
@@ -231,6 +252,7 @@ class Replay:
                     "seed": results.seed,
                     "verdict": results.verdict,
                     "failure": first_signature(results),
+                    "failures": list_failures(results),
                     "reason": results.reason,
                 }
                 for directory, results in self.runs
@@ -257,5 +279,6 @@ def _run_for_bisect(replay: Replay, times: int) -> int:
         replay.terminal.crash(error)
         return CANNOT_TELL
     code = bisect_code(replay.artefact.failure, replay.outcomes)
-    replay.terminal.lines([f"{code}: {tally_replays(replay.artefact.failure, replay.outcomes)}"])
+    tally = tally_replays(replay.artefact.failure, replay.outcomes)
+    replay.terminal.lines([f"{code}: {tally}{replay.format_other_failures()}"])
     return code

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import (
     clean_up_dead_runs,
@@ -21,6 +21,7 @@ from splitbrain.harness.commands.execute_and_print import (
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
+from splitbrain.harness.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.store import claim_directory, create_run_directory
 from splitbrain.harness.test import define
 
@@ -29,6 +30,10 @@ from splitbrain.harness.test import define
 def run_command(
     options: dict[str, Any],
     *,
+    scenario: Annotated[
+        Path | None,
+        Flag(metavar="FILE", help="Repeat the steps in this file until a round fails, instead of random faults."),
+    ] = None,
     seed: Annotated[int | None, Flag(help="The random seed; chosen at random by default.")] = None,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     directory: Annotated[Path | None, Flag(help="Save the run in this directory instead of STORE/NAME/TIME.")] = None,
@@ -38,9 +43,14 @@ def run_command(
 
     Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
+    steps = None
+    if scenario is not None:
+        refuse_replaced_options(given := select_given(options))
+        steps, merged = load_scenario(scenario, given)
+        options = {**options, **merged}
     environment, reason = choose_environment.choose(options["env"])
     test_options = Options(**{**options, "env": environment})
-    test = define(test_options, random.SystemRandom().randrange(1 << 31) if seed is None else seed)
+    test = define(test_options, random.SystemRandom().randrange(1 << 31) if seed is None else seed, scenario=steps)
     choose_environment.require_possible(test)
     terminal = Terminal(json)
     if options["env"] != environment:

@@ -273,6 +273,20 @@ class TimeLimit(Struct, frozen=True):
         return TimeLimit(self.seconds, self.generator.update(context, event), self.end_ns)
 
 
+class Until(Struct, frozen=True):
+    """Runs the generator until `is_over()`, which must then stay true. Unlike other generators, this is not a value."""
+
+    is_over: Callable[[], bool]
+    generator: Generator
+
+    def next(self, context: Context) -> Step | None:
+        step = None if self.is_over() else self.generator.next(context)
+        return None if step is None else (step[0], Until(self.is_over, step[1]))
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return Until(self.is_over, self.generator.update(context, event))
+
+
 class After(Struct, frozen=True):
     """Starts the generator `seconds` after the first call of `next`, as if after Jepsen's `sleep`."""
 

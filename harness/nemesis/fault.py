@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from random import Random
 from typing import ClassVar, Final, Self
 
@@ -22,6 +22,9 @@ from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE,
 
 ON: Final = "on"
 """The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""
+
+NODES: Final = "nodes"
+"""The key of a request that names the nodes to hit, instead of leaving that to its target."""
 
 _MAX_PATTERN_LENGTH = 200
 
@@ -54,6 +57,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The options that make followers fall behind while they can still answer clients."""
     parameters: ClassVar[Mapping[str, Parameter]] = {}
     """The numeric parameters. One that the user omits is chosen at random or has a default."""
+    shapes_for_nodes: ClassVar[Collection[str]] = ()
+    """The shapes that can be combined with named `nodes`."""
     text_parameters: ClassVar[Mapping[str, str]] = {}
     """The optional parameters whose value is a name, such as `role=router`, each with an example."""
     is_in_all: ClassVar[bool] = True
@@ -89,6 +94,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
 
     draw: int | None = None
     """A seed for the fault's random choices, so that they do not depend on the faults that came before."""
+    nodes: tuple[str, ...] | None = None
+    """The nodes to hit, if a scenario has chosen them. They replace the target."""
 
     @classmethod
     def from_request(cls, request: Mapping[str, object]) -> Self:
@@ -103,7 +110,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         for choice, options in cls.choices.items():
             if request.get(choice) not in [*options, *([SOURCE] if ON in request and choice == cls.aim() else [])]:
                 return f"{choice} must be one of {', '.join(options)}"
-        known = {"draw", ON, *cls.choices, *cls.parameters, *cls.text_parameters}
+        known = {"draw", ON, NODES, *cls.choices, *cls.parameters, *cls.text_parameters}
         if unknown := [name for name in request if name not in known]:
             return f"unknown parameter {short(unknown[0])}"
         try:

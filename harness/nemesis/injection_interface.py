@@ -75,6 +75,11 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
     nodes: tuple[Node, ...]
 
     @property
+    def main_targets(self) -> tuple[Node, ...]:
+        """The nodes that the fault singles out. For most faults, these are all of its `nodes`."""
+        return self.nodes
+
+    @property
     def cut_links(self) -> frozenset[Pair]:
         """The links that the fault cuts. The controller probes them to verify the cut."""
         return frozenset()

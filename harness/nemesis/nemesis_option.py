@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import ON, Fault
+from splitbrain.harness.nemesis.fault import NODES, ON, Fault
 from splitbrain.harness.nemesis.parameter_units import format_number
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.systems.base import System
@@ -245,6 +245,8 @@ def format_fault(name: str, request: Mapping[str, object]) -> str:
     """Return an item of a list: `clock:offset:leader:offset=2000ms`."""
     fault, words = fault_type(name), []
     for key, value in request.items():
+        if NODES in request and key == fault.aim() and value not in fault.shapes_for_nodes:
+            continue  # the named nodes replace it
         if key == ON:
             words.append(_format_pattern(str(value)))
         elif isinstance(value, str):

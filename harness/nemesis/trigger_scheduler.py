@@ -6,11 +6,12 @@ fault on that thread would miss the events of that election. So each type of tri
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future
+from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import ON
@@ -19,7 +20,7 @@ from splitbrain.harness.nemesis.log_watcher import LogWatcher
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.record import Continued, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault
-from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.nemesis.targets import SOURCE, Trigger
 from splitbrain.harness.nemesis.trace_watcher import TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
@@ -37,10 +38,20 @@ _PREFERRED_KIND_PROBABILITY = 0.5
 class TriggerScheduler:
     """Injects the triggered faults of a run that starts now.
 
-    A fault that is still unproved at the time limit stays active until the run heals all faults.
+    A fault that is still unproved at the time limit stays active until the run heals all faults. So does any fault
+    once `has_ended_early()` is true.
     """
 
-    def __init__(self, environment: FaultActions, nemesis: Nemesis, random: Random, limit_s: float) -> None:
+    def __init__(
+        self,
+        environment: FaultActions,
+        nemesis: Nemesis,
+        random: Random,
+        limit_s: float,
+        has_ended_early: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._has_ended_early = has_ended_early
+        self._pending_operations = 0
         self._environment = environment
         self._nemesis = nemesis
         self._random = random
@@ -75,15 +86,42 @@ class TriggerScheduler:
             for name in sorted(remaining):
                 environment.spawn(inject(name))
             await phase
-            if remaining:
+            if self._has_ended_early():
+                # The tasks may sleep until the time limit. They do nothing more, so only their operations must finish.
+                self._deadlines = Deadlines.for_run(self._origin_ns, 0)
+                while self._pending_operations:
+                    await environment.sleep(_RETRY_S)
+            elif remaining:
                 await done
+
+    async def _start(
+        self,
+        name: str,
+        request: Mapping[str, object],
+        resolved: Mapping[str, object] | None = None,
+        trigger: Trigger | None = None,
+    ) -> Completion:
+        return await self._unless_ended(lambda: self._nemesis.start(name, request, resolved, trigger))
+
+    async def _stop(self, name: str, only_if_proved: bool = False) -> Completion:
+        return await self._unless_ended(lambda: self._nemesis.stop(name, only_if_proved))
+
+    async def _unless_ended(self, operation: Callable[[], Awaitable[Completion]]) -> Completion:
+        """Run an operation of the nemesis, or skip it if the main phase has ended early."""
+        if self._has_ended_early():
+            return Completion("info", value=Skipped(reason="the main phase is over"))
+        self._pending_operations += 1
+        try:
+            return await operation()
+        finally:
+            self._pending_operations -= 1
 
     async def _inject_after_lines(self, fault: RecurringFault, logs: LogWatcher) -> None:
         """Inject the fault whenever a node logs a matching line while it is not active, for its usual duration."""
         name, pattern, after_ns = fault.fault.name, str(fault.given[ON]), self._origin_ns
         while trigger := await logs.wait_for_trigger(pattern, after_ns, self._deadlines.last_begin_ns):
             after_ns = self._environment.now_ns()
-            completion = await self._nemesis.start(name, random_request(fault, self._random), trigger=trigger)
+            completion = await self._start(name, random_request(fault, self._random), trigger=trigger)
             if not isinstance(completion.value, Skipped):
                 await self._stop_after(name, (0.5 + self._random.random()) * build_cycle(fault).on_s)
 
@@ -97,7 +135,7 @@ class TriggerScheduler:
         random, last_ns, name = self._random, self._deadlines.last_begin_ns, fault.fault.name
         event_filter, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
         await self._sleep(interval_s / 4)
-        while self._after_ns(_RETRY_S) < last_ns:
+        while self._after_ns(_RETRY_S) < last_ns and not self._has_ended_early():
             trigger = await self._watcher.wait_for_trigger(
                 event_filter, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns)
             )
@@ -114,7 +152,7 @@ class TriggerScheduler:
                 request["kind"] = random.choice(preferred)
             if trigger.follow_up is not None and trigger.follow_up in fault.kinds:
                 request["kind"] = trigger.follow_up
-            if isinstance((await self._nemesis.start(name, request, trigger=trigger)).value, Skipped):
+            if isinstance((await self._start(name, request, trigger=trigger)).value, Skipped):
                 continue
             self._watcher.arm_follow_up(trigger.node, str(request["kind"]))
             max_duration_s = 0 if request["kind"] == "replay" else policy.max_duration_s
@@ -142,16 +180,16 @@ class TriggerScheduler:
                 until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
                 trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
                 begin_ns = self._environment.now_ns()
-            await self._nemesis.start(window.fault, window.asked, resolved, trigger)
+            await self._start(window.fault, window.asked, resolved, trigger)
             if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
-                await self._nemesis.stop(window.fault)
+                await self._stop(window.fault)
 
     async def _stop_after(self, name: str, seconds: float) -> None:
         """Stop the fault after `seconds`, retrying until it is proved or the time limit is reached."""
         # Stop before the time limit: the run may be extended to prove another fault, which this one could prevent.
         due_ns = max(self._environment.now_ns() + 1, min(self._after_ns(seconds), self._deadlines.end_ns - 1))
         while await self._sleep_until(due_ns):
-            if not isinstance((await self._nemesis.stop(name, only_if_proved=True)).value, Continued):
+            if not isinstance((await self._stop(name, only_if_proved=True)).value, Continued):
                 return
             due_ns = self._after_ns(_RETRY_S)
 

@@ -10,9 +10,11 @@ from typing import Protocol
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.replay_command_line import replay_command, user_code_flags
+from splitbrain.harness.nemesis.scenario import list_single_roles
+from splitbrain.harness.replay_command_line import list_confirmations, replay_command, user_code_flags
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.rounds import Round, measure_rounds
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test
@@ -130,9 +132,11 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     ]
     if results.verdict == Verdict.INVALID:
         lines.append(f"to replay      {replay_command(str(run), test)}")
-        if can_simulate(test.system) and test.operations is None:
-            words = ["splitbrain shrink", escape.shell(str(run)), *user_code_flags(test.system, test.workload)]
-            lines.append(f"to shrink      {' '.join(words)}")
+        if test.operations is None and (can_simulate(test.system) or (test.hosts is None and not test.scenario)):
+            flags = (
+                user_code_flags(test.system, test.workload) if can_simulate(test.system) else list_confirmations(test)
+            )
+            lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")
     lines += render_error_lines(run / HISTORY)
     if results.verdict != Verdict.VALID:
         lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
@@ -166,6 +170,16 @@ def check_lines(checks: Mapping[str, CheckLine], reason: str) -> list[str]:
     ]
 
 
+def _render_rounds(rounds: Sequence[Round]) -> list[str]:
+    """Return how many rounds of a scenario ran, the roles in the last one, and how many were incomplete."""
+    if not rounds:
+        return []
+    nodes, problems = rounds[-1].nodes, [played.problem for played in rounds if played.problem]
+    roles = ", ".join(f"{role} {node}" for role, node in zip(list_single_roles(len(nodes)), nodes, strict=False))
+    lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s" + (roles and f"; in the last: {roles}")]
+    return lines + ([f"incomplete     {len(problems)} of the rounds; {problems[-1]}"] if problems else [])
+
+
 def _render_counts(results: Results) -> list[str]:
     """Return the numbers of operations, faults and elections, and the faults that were skipped."""
     operations = results.operations
@@ -177,6 +191,7 @@ def _render_counts(results: Results) -> list[str]:
     return [
         "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
         f"faults         {faults}",
+        *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
     ]

@@ -20,6 +20,7 @@ from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.custom_check import find_ignored_checks
 from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
+from splitbrain.harness.workloads import WORKLOADS
 
 
 def run_test(
@@ -47,9 +48,19 @@ def run_test(
     test = settle_timeouts(test, system)
     for name in find_ignored_checks(system):
         say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")
+    _warn_about_workload(test, say)
     environment = choose_environment.create_environment(test, system, directory.path, say)
     with watch(environment):
         return run(test, environment, system, directory, issued)
+
+
+def _warn_about_workload(test: Test, say: Say) -> None:
+    """Say what the test cannot do, because its workload does not declare that this is safe."""
+    workload = WORKLOADS.find(test.workload)
+    if test.fail_fast and not workload.is_prefix_closed:
+        say(f"--fail-fast can see only crashes, because the workload {workload.name} does not set `is_prefix_closed`")
+    if test.scenario and not workload.is_repeatable:
+        say(f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`: running one")
 
 
 def settle_timeouts(test: Test, system: System) -> Test:

@@ -27,7 +27,8 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
 
     In the simulator, replay `number` uses the recorded seed plus `number`. Unless `is_exact_replay` holds, faults
     follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
-    of the recorded node. In another environment, the options that only some environments have are reset.
+    of the recorded node. A scenario is played again instead. In another environment, the options that only some
+    environments have are reset.
     """
     seed = artefact.seed + (number if environment == SimEnvironment.name else 0)
     test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
@@ -39,4 +40,4 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
     if environment != test.environment:
         defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
         test = msgspec.structs.replace(test, environment=environment, **defaults)
-    return with_schedule(test, schedule)
+    return test if test.scenario else with_schedule(test, schedule)

@@ -12,6 +12,7 @@ from splitbrain.harness.environments.base import Origin, OutputRange
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.log_patterns import FetchedLogs
 from splitbrain.harness.run.node_exits import Exit, ExitPolicy
+from splitbrain.harness.run.rounds import Round
 from splitbrain.harness.systems.client import Blocking
 
 
@@ -33,6 +34,9 @@ class Findings(msgspec.Struct):
     - `disk_error_output`: see `Machines.disk_error_output`.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `custom_checks`: the row of each of the adapter's checks.
+    - `rounds`: the rounds of a scenario so far.
+    - `ended_early_ns`: when `--fail-fast` saw a violation.
+    - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
     """
 
     failure: str | None = None
@@ -54,3 +58,6 @@ class Findings(msgspec.Struct):
     disk_error_output: Mapping[str, Sequence[OutputRange]] = {}
     layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}
+    rounds: Sequence[Round] = ()
+    ended_early_ns: int | None = None
+    main_phase_ends_ns: Sequence[int] = ()

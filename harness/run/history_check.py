@@ -32,11 +32,13 @@ class _SearchContext(NamedTuple):
     fault_times: Sequence[int]
 
 
-def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violation: Callable[[], None]) -> Check:
+def check_history(
+    test: Test, events: Sequence[Event], ends_ns: Sequence[int], on_violation: Callable[[], None]
+) -> Check:
     """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
 
     The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
-    crashes, or if replies do not fit the model. `began_ns` is the start of the main phase.
+    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase.
     """
     try:
         history = History.of_events(events, HISTORY)
@@ -50,8 +52,7 @@ def check_history(test: Test, events: Sequence[Event], began_ns: int, on_violati
     else:
         on_violation()
         # The end of the main phase counts as well: one read after it is enough to show that a write is lost.
-        end_ns = began_ns + int(test.time_limit_s * 1e9)
-        fault_times = sorted([end_ns, *(event.time for event in events if event.process == NEMESIS)])
+        fault_times = sorted([*ends_ns, *(event.time for event in events if event.process == NEMESIS)])
         meter = Meter(Budget(seconds=test.check_limit_s), PausableClock())
         check = _describe_failures(result, history, _SearchContext(test, meter, fault_times))
     return check if result.isolation is None else replace(check, isolation=result.isolation)

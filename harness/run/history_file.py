@@ -50,9 +50,10 @@ class HistoryFile:
         self._flush()
         return self._read_written()[first:]
 
-    def peek(self) -> list[Event]:
-        """Return all events without writing any. The digest depends on when batches are written."""
-        return self._read_written() + self._unwritten
+    def peek(self, first: int = 0) -> list[Event]:
+        """Return the events from index `first` on without writing any. The digest depends on when that is done."""
+        written = self._read_written()
+        return written[first:] + self._unwritten[max(first - len(written), 0) :]
 
     def _read_written(self) -> list[Event]:
         """Return the events in the file, decoding only those that were appended since the last call."""

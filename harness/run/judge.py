@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
@@ -28,6 +29,7 @@ from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
 from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits, follows_corruption
+from splitbrain.harness.run.rounds import Round
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
@@ -41,7 +43,8 @@ class Results(msgspec.Struct, frozen=True):
     `digest` is equal for two simulated runs that behaved identically, and None on real nodes. `lines` has the line
     count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
     scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
-    `exits` lists the exits of nodes that no fault explains.
+    `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
+    in the history, in seconds, at which `--fail-fast` saw a violation.
     """
 
     verdict: Verdict
@@ -64,6 +67,8 @@ class Results(msgspec.Struct, frozen=True):
     spellings: Spellings = Spellings()
     is_out_of_memory: bool = False
     exits: Sequence[ExitRow] = ()
+    rounds: Sequence[Round] | UnsetType = UNSET
+    ended_early: float | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -90,7 +95,7 @@ def judge(
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
     checks = {
-        "linearizable": check_history(test, events, findings.began_ns or 0, on_violation),
+        "linearizable": check_history(test, events, _list_main_phase_ends(test, findings), on_violation),
         **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, findings, faults),
@@ -102,6 +107,7 @@ def judge(
         checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     if findings.layer_failure is not None:
         checks = _withdraw_violations(checks, findings.layer_failure)
+    checks |= _check_completeness(findings, checks)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
@@ -126,7 +132,29 @@ def judge(
         origin=findings.origin,
         began_ns=findings.began_ns,
         system_version=SYSTEMS.version_of(test.system),
+        rounds=findings.rounds or UNSET,
+        ended_early=UNSET if findings.ended_early_ns is None else findings.ended_early_ns / 1e9,
     )
+
+
+def _list_main_phase_ends(test: Test, findings: Findings) -> Sequence[int]:
+    return findings.main_phase_ends_ns or [(findings.began_ns or 0) + int(test.time_limit_s * 1e9)]
+
+
+def _check_completeness(findings: Findings, checks: Mapping[str, Check]) -> dict[str, Check]:
+    """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
+    rows, rounds = {}, findings.rounds
+    is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
+    if findings.ended_early_ns is not None and not is_invalid:
+        cause = "the run ended early because of a violation that the complete history does not confirm"
+        rows["stats"] = Check(Verdict.UNKNOWN, f"{cause}; run it again without --fail-fast")
+    elif findings.ended_early_ns is not None:
+        seconds = (findings.ended_early_ns - (findings.began_ns or 0)) / 1e9
+        rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
+    elif rounds and all(played.problem for played in rounds) and findings.layer_failure is None:
+        cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
+        rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
+    return rows
 
 
 def _find_deciding_check(
@@ -136,6 +164,8 @@ def _find_deciding_check(
     first = [checks["nemesis"]] if findings.layer_failure is not None else []
     if findings.failure is not None:
         first.append(checks["recovery"])
+    if findings.ended_early_ns is not None:
+        first.append(checks["stats"])
     has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
     if not has_success and is_timeout_error(find_last_error(events)):
         first.append(checks["stats"])

@@ -77,7 +77,12 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
 
 def first_signature(results: Results) -> Signature | None:
     """Return the signature of the first failed check, or None if no check failed."""
-    return next((signature_of(name, check) for name, check in results.failed_checks.items()), None)
+    return next(iter(list_failures(results)), None)
+
+
+def list_failures(results: Results) -> list[Signature]:
+    """Return the first signature of each failed check."""
+    return [signature_of(name, check) for name, check in results.failed_checks.items()]
 
 
 def read_artefact(path: Path) -> Artefact:

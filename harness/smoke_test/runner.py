@@ -17,7 +17,7 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.runner import Session
+from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import client_steps, data_isolation_step, node_steps
 from splitbrain.harness.smoke_test.shared_cluster import Fixture
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped

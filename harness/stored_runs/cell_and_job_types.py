@@ -32,6 +32,7 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     status_timeout: float | None = None
     close_timeout: float | None = None
     drop_data: bool = False
+    fail_fast: bool = False
 
     def to_arguments(self) -> list[str]:
         """Return the command-line arguments that make `splitbrain run` run this cell."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -10,6 +11,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.scheduled import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
+from splitbrain.harness.scenario_file import load_scenario
 from splitbrain.harness.test import Test, define
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
@@ -21,23 +23,33 @@ def define_case(
     seed: int,
     schedule: Iterable[FaultWindow | Mapping[str, object]] | None = None,
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
+    scenario: Sequence[str] | str | Path | None = None,
     **overrides: object,
 ) -> Test:
     """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
 
-    A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. With `operations`, clients perform only
-    those. Raises `UsageError`, which lists every problem.
+    A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. So does a `scenario`: a list of
+    steps, or the path of a file. With `operations`, clients perform only those. Raises `UsageError`, which lists
+    every problem.
     """
     if unknown := [name for name in overrides if name not in OPTIONS]:
         raise UsageError(
-            f"{', '.join(unknown)}: unknown option; choose from {', '.join(OPTIONS)}, schedule, operations"
+            f"{', '.join(unknown)}: unknown option; choose from {', '.join(OPTIONS)}, schedule, scenario, operations"
         )
+    if scenario is not None and schedule is not None:
+        raise UsageError("scenario: it cannot be combined with `schedule`")
+    if isinstance(scenario, str | Path):
+        scenario, overrides = load_scenario(Path(scenario), overrides)
+    try:
+        steps = msgspec.convert(scenario, tuple[str, ...] | None)
+    except msgspec.ValidationError as error:
+        raise UsageError(f"scenario: {error}; give a list of steps, or the path of a file") from error
     try:
         options = msgspec.convert({**DEFAULTS, **overrides}, Options)
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
     windows = None if schedule is None else _parse_schedule(schedule)
-    return define(options, seed, windows, None if operations is None else _parse_operations(operations))
+    return define(options, seed, windows, None if operations is None else _parse_operations(operations), steps)
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

@@ -33,6 +33,7 @@ class Lock(ObjectWorkload):
     about = "acquires and releases locks; mutual exclusion and increasing fencing tokens"
     calls = ("acquire", "release")
     unit = "lock"
+    is_prefix_closed = is_repeatable = True
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return random.choice(["acquire", "release"]), _owner(thread)

@@ -24,6 +24,7 @@ class Set(ObjectWorkload):
     calls = ("add", "members")
     methods = {"read": "members"}  # noqa: RUF012 - a ClassVar in the base class
     unit = "set"
+    is_prefix_closed = is_repeatable = True
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return "add", number

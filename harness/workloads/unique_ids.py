@@ -22,6 +22,7 @@ class UniqueIds(ObjectWorkload):
     calls = ("generate",)
     unit = "generator"
     final = "generate"
+    is_prefix_closed = is_repeatable = True
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return "generate", None

@@ -16,7 +16,7 @@ from splitbrain.harness.environments.base import FaultActions
 from splitbrain.harness.nemesis.faults.roles import ProcessInjection
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
-from splitbrain.harness.run import runner
+from splitbrain.harness.run import session
 from splitbrain.harness.undo_log import FileUndoLog
 
 STEPS = ("before-entry", "after-entry", "after-apply", "after-evidence", "after-undo", "before-strike")
@@ -68,7 +68,7 @@ def make_stopping(injection: type[Injection]) -> None:
 def main() -> None:
     if "local" in sys.argv and not reexec_in_namespace.is_inside():
         sys.exit(reexec_in_namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
-    runner.FileUndoLog = StoppingLedger
+    session.FileUndoLog = StoppingLedger
     for injection in {*Injection.__subclasses__(), *ProcessInjection.__subclasses__()} - {ProcessInjection}:
         make_stopping(injection)
     sys.exit(cli.call(sys.argv[3:]))

@@ -7,6 +7,9 @@ from functools import wraps
 from inspect import Parameter, signature
 from typing import Annotated, Any, TypeVar
 
+import click
+from click.core import ParameterSource
+
 from splitbrain.harness import options
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.options import OPTIONS, join_alternatives
@@ -70,6 +73,16 @@ def with_parameters(parameters: Parameters) -> Callable[[Callable[..., None]], C
         return expanded_command
 
     return decorate
+
+
+def select_given(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the current command's parameters that the user gave, even if they equal the default."""
+    context = click.get_current_context()
+    return {
+        name: value
+        for name, value in values.items()
+        if context.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
 
 
 def _build_parameter(option: options.Option, kind: object, default: object, text: str) -> Parameter:

@@ -196,8 +196,8 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
 
     def resolve(self, view: ClusterView, random: Random) -> Injection:
-        # The fault could not be proved on a node that no packet reaches.
-        nodes = choose_nodes(self.target, view.only_reachable, random)
+        # The fault could not be proved on a node that no packet reaches. A scenario may heal that link later.
+        nodes = choose_nodes(self.target, view if view.named else view.only_reachable, random)
         return (
             ReplayedPackets(nodes, _REPLAY_S)
             if self.kind == _REPLAY

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Set
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence, Set
 from functools import partial
 from itertools import permutations
 from random import Random
@@ -10,7 +11,7 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
 from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, split_one
+from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE, ClusterDownError, ClusterView, NoTargetError
@@ -30,6 +31,12 @@ class Partition(Injection, frozen=True):
     def grudge(self) -> Grudge:
         """The partition as a grudge: for each node, the peers whose packets it drops."""
         return {node: frozenset(sources) for node, sources in self.drops.items()}
+
+    @property
+    def main_targets(self) -> tuple[Node, ...]:
+        """The nodes that lose the most links, such as the smaller side of a split."""
+        lost = Counter(node for link in self.cut_links for node in link)
+        return tuple(node for node in sorted(lost) if lost[node] == max(lost.values()))
 
     @property
     def cut_links(self) -> frozenset[Pair]:
@@ -86,6 +93,7 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
     # Mostly isolate the leader, since that is what causes stale reads and lost writes.
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
     follower_choices = {"shape": "leader-in-majority"}
+    shapes_for_nodes = ("one-way", "one-link")
     injection = Partition
     needs_peers = True
     follows_traffic = True
@@ -120,6 +128,8 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         node may take minutes to boot, and is silent until then. `_LEADER_LINK_SHAPES` need a link in use, and raise
         `NoTargetError` otherwise.
         """
+        if view.named:
+            return self._isolate_nodes(view.nodes, view.named)
         if self.shape == SOURCE:
             return complete_grudge(split_one(view.nodes, view.source))
         random_grudge = partial(SHAPES[self.shape], view.nodes, view.now.leaders, random)
@@ -133,6 +143,13 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         if len(view.now.statuses) < 2 <= len(view.running):
             raise ClusterDownError("no two nodes answer, or were seen to talk")
         return _find_grudge_that_cuts(set(permutations(view.now.statuses, 2)), random_grudge) or random_grudge()
+
+    def _isolate_nodes(self, nodes: Sequence[Node], named: Sequence[Node]) -> Grudge:
+        """Return the grudge that cuts the named nodes off from the others; for `one-link`, from each other."""
+        inside, outside = [node for node in nodes if node in named], [node for node in nodes if node not in named]
+        if self.shape == "one-link" or not outside:
+            return complete_grudge([[node] for node in inside])
+        return one_way((inside, outside)) if self.shape == "one-way" else complete_grudge((inside, outside))
 
 
 def _find_grudge_that_cuts(links: Set[Pair], random_grudge: Callable[[], Grudge]) -> Grudge | None:

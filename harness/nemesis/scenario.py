@@ -1,0 +1,214 @@
+"""The steps of a scenario, and their syntax. `nemesis.scenario_player` executes them.
+
+    wait 500ms
+    start partition on follower1
+    wait up to 20s for follower1 to log /received NEWLEADER/
+    start kill on leader
+    stop partition
+
+A scenario is a schedule that does not depend on one run's timing or on its leader. Each delay counts from the end of
+the previous step, and faults are aimed at roles, which are assigned to nodes when a round begins.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.fault import ON, Fault
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, parse_nemesis
+from splitbrain.harness.nemesis.parameter_units import format_number, time_ms
+from splitbrain.harness.nemesis.targets import LEADER, SOURCE
+
+Scenario = tuple[str, ...]
+"""The steps as the user wrote them."""
+
+Roles = tuple[str, ...]
+
+ALL_NODES: Final = "all"
+ANY_NODE: Final = "any"
+FOLLOWER: Final = "follower"
+FOLLOWERS: Final = "followers"
+PREVIOUS: Final = "previous"
+"""The nodes that the last `start` step hit; for a partition, those that it cut off."""
+
+MAX_STEPS: Final = 10_000
+_MAX_STEP_LENGTH = 1000
+_DURATION = time_ms("500ms", maximum=3_600_000)
+_UNUSED_INTERVAL_S = 10.0
+"""A spec must have an interval, even though the steps decide when its fault begins."""
+
+_FORMS = "`wait 2s`, `wait up to 10s for leader to log /PATTERN/`, `start FAULT`, `start FAULT on ROLE` or `stop FAULT`"
+
+
+class Wait(Struct, frozen=True):
+    """Let the clients work for a while."""
+
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait {_format_duration(self.seconds)}"
+
+
+class WaitForLog(Struct, frozen=True):
+    """Wait until one of the nodes logs a line that matches the pattern, but at most for `seconds`."""
+
+    seconds: float
+    roles: Roles
+    pattern: str
+
+    def __str__(self) -> str:
+        return f"wait up to {_format_duration(self.seconds)} for {', '.join(self.roles)} to log /{self.pattern}/"
+
+
+class Start(Struct, frozen=True):
+    """Start the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule."""
+
+    spec: NemesisSpec
+    roles: Roles = ()
+
+
+class Stop(Struct, frozen=True):
+    """End an active fault."""
+
+    fault: str
+
+
+Step = Wait | WaitForLog | Start | Stop
+
+
+def _format_duration(seconds: float) -> str:
+    return f"{round(seconds * 1000)}ms" if seconds < 1 else f"{format_number(round(seconds, 3))}s"
+
+
+# -- roles -------------------------------------------------------------------------------------------------------------
+
+
+def list_single_roles(count: int) -> list[str]:
+    """Return `leader`, `follower1`, `follower2` and so on, for a cluster of that size."""
+    return [LEADER, *(f"{FOLLOWER}{number}" for number in range(1, count))]
+
+
+def assign_roles(nodes: Sequence[Node], has_leader: bool) -> dict[str, tuple[Node, ...]]:
+    """Return the nodes of each role. With `has_leader`, `nodes` begins with the leader. A node's name is a role too."""
+    roles = {**{node: (node,) for node in nodes}, ALL_NODES: tuple(nodes), ANY_NODE: tuple(nodes)}
+    if has_leader:
+        roles |= {role: (node,) for role, node in zip(list_single_roles(len(nodes)), nodes, strict=True)}
+        roles |= {FOLLOWER: (nodes[1],), FOLLOWERS: tuple(nodes[1:])} if len(nodes) > 1 else {}
+    return roles
+
+
+# -- parsing -----------------------------------------------------------------------------------------------------------
+
+
+def parse_scenario(scenario: Sequence[str], custom: Collection[str] | None = None) -> list[Step]:
+    """Return the steps. `custom` is as in `parse_nemesis`. Raises a `UsageError` that names the first bad step."""
+    if not 0 < len(scenario) <= MAX_STEPS:
+        raise UsageError(f"scenario: it must have 1 to {MAX_STEPS} steps, such as {_FORMS}")
+    steps: list[Step] = []
+    for index, text in enumerate(scenario):
+        try:
+            step = _parse_step(text.strip(), custom)
+            _require_valid_order(steps, step)
+        except (UsageError, ValueError) as error:
+            raise UsageError(f"{_locate(scenario, index)}: {str(error).replace('--nemesis ', '')}") from error
+        steps.append(step)
+    return steps
+
+
+def _locate(scenario: Sequence[str], index: int) -> str:
+    return f"scenario, step {index + 1} `{short(scenario[index], 80)}`"
+
+
+def _parse_step(text: str, custom: Collection[str] | None) -> Step:
+    """Parse one step. Raises ValueError or `UsageError`."""
+    if len(text) > _MAX_STEP_LENGTH or not text.isprintable():
+        raise ValueError(f"a step is one line of at most {_MAX_STEP_LENGTH} printable characters")
+    if match := re.fullmatch(r"wait +(\S+)", text):
+        return Wait(_DURATION.parse(match[1]) / 1000)
+    if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +log +/(.*)/", text):
+        if problem := Fault.find_trigger_problem(match[3]):
+            raise ValueError(problem.replace(f"{ON}=", "the pattern", 1))
+        return WaitForLog(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3])
+    if match := re.fullmatch(r"start +(\S+)(?: +on +(.+))?", text):
+        return _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
+    if match := re.fullmatch(r"stop +([^\s:]+)", text):
+        return Stop(match[1])
+    raise ValueError(f"write {_FORMS}")
+
+
+def _split_roles(text: str) -> Roles:
+    return tuple(role.strip() for role in text.split(","))
+
+
+def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Start:
+    """Parse a step that starts `item`, which is one fault in the syntax of `--nemesis`."""
+    specs = parse_nemesis(item, _UNUSED_INTERVAL_S, custom)
+    if len(specs) != 1 or not specs[0].named:
+        raise ValueError("name exactly one fault; `splitbrain nemesis` lists them with their options")
+    spec, fault = specs[0], fault_type(specs[0].name)
+    if fault.has_trigger(spec.given) or ":interval=" in item:
+        raise ValueError("the steps decide when a fault begins, so it cannot have an interval or a trigger")
+    if roles and spec.lasting:
+        raise ValueError("a lasting fault chooses its own targets; write it like kill:leader:lasting")
+    if roles and (target := fault.find_target(spec.given)) not in (None, *fault.shapes_for_nodes):
+        raise ValueError(f"both `{target}` and `on` choose the nodes; leave out one of them")
+    if ANY_NODE in roles:
+        raise ValueError(f"`{ANY_NODE}` is only for waiting; to hit a random node, write `start {spec.name}:one`")
+    return Start(spec, roles)
+
+
+def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
+    """Raise ValueError if the step cannot follow the earlier ones."""
+    if earlier and _is_lasting(earlier[-1]) and not _is_lasting(step):
+        raise ValueError("lasting faults begin after all other steps, so they must come last")
+    if isinstance(step, Stop) and not _is_active(step.fault, earlier):
+        raise ValueError(f"no fault named {short(step.fault)} is active; start it first")
+    if isinstance(step, Start) and _is_active(step.spec.name, earlier):
+        raise ValueError(f"{step.spec.name} is still active; put `stop {step.spec.name}` before this step")
+    if (
+        isinstance(step, Start)
+        and step.spec.lasting
+        and any(spec.name == step.spec.name for spec in list_specs(earlier))
+    ):
+        raise ValueError(f"{step.spec.name} cannot be lasting, because an earlier step starts it too")
+    roles = step.roles if isinstance(step, Start | WaitForLog) else ()
+    if PREVIOUS in roles and not any(isinstance(other, Start) for other in earlier):
+        raise ValueError(f"`{PREVIOUS}` means the nodes of the last `start` step, but there is none")
+    if SOURCE in roles and not any(isinstance(other, WaitForLog) for other in earlier):
+        raise ValueError(f"`{SOURCE}` means the node that logged a line, but no earlier step waits for one")
+
+
+def _is_lasting(step: Step) -> bool:
+    return isinstance(step, Start) and step.spec.lasting
+
+
+def _is_active(fault: str, steps: Sequence[Step]) -> bool:
+    """Return whether the fault is active after these steps."""
+    for step in reversed(steps):
+        if step == Stop(fault) or (isinstance(step, Start) and step.spec.name == fault):
+            return isinstance(step, Start)
+    return False
+
+
+def list_specs(steps: Sequence[Step]) -> list[NemesisSpec]:
+    """Return the fault of each `start` step."""
+    return [step.spec for step in steps if isinstance(step, Start)]
+
+
+def find_role_problems(scenario: Sequence[str], nodes: Sequence[Node], has_leader: bool) -> Iterator[str]:
+    """Yield a message for each step that names a role which this cluster does not have."""
+    known: Mapping[str, object] = {**assign_roles(nodes, has_leader), PREVIOUS: (), SOURCE: ()}
+    for index, step in enumerate(parse_scenario(scenario)):
+        roles = step.roles if isinstance(step, Start | WaitForLog) else ()
+        if unknown := [role for role in roles if role not in known]:
+            cause = "" if has_leader else "the system reports no leader, so "
+            choices = short(", ".join(known), 300)
+            yield f"{_locate(scenario, index)}: unknown role {short(unknown[0])}; {cause}choose from {choices}"

@@ -1,0 +1,122 @@
+"""Watch a run for a violation while it is still going on, so that `--fail-fast` can end its main phase.
+
+What this module sees is never a verdict. The run still heals and reads, and `harness.run.judge` checks everything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import NEMESIS, Event, History, Key
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.run.cluster_checks import check_raft_invariants
+from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.node_exits import Exit, ExitPolicy, find_unexplained_exits, follows_corruption
+from splitbrain.harness.workloads.base import Workload
+
+_INTERVAL_NS = 250_000_000
+
+_REST_FACTOR = 10
+"""Clients wait during a check, so the pause between two checks is at least this many times as long."""
+
+_REAL_TIME_BUDGET = Budget(seconds=1.0)
+_SIMULATED_BUDGET = Budget(steps=1_000_000)
+"""A time limit would make the end of a simulated run depend on the machine."""
+
+_SHORT_EVENTS = 2000
+_MIN_GROWTH = 1.1
+"""A longer history of one key is checked again only when it has grown by this factor, to keep the total cost linear."""
+
+_TRACE_GROWTH = 1.5
+"""The same for the length of a run whose traces are checked, which is always done from their beginning."""
+
+
+class ViolationWatch:
+    """Checks the history so far, key by key, and the `exits` of nodes, a list that grows during the run."""
+
+    def __init__(
+        self,
+        environment: Environment,
+        workload: Workload,
+        recorder: HistoryFile,
+        exits: Sequence[Exit],
+        policy: ExitPolicy,
+    ) -> None:
+        self.seen_ns: int | None = None
+        """When a violation was first seen."""
+        self._environment = environment
+        self._workload = workload
+        self._recorder = recorder
+        self._exits = exits
+        self._policy = policy
+        self._next_check_ns = 0
+        self._event_count = 0
+        self._nemesis_events: list[Event] = []
+        self._pending_faults: set[str] = set()
+        """The operations of the nemesis that have been invoked, but have not completed."""
+        self._events_by_key: dict[Key, list[Event]] = {}
+        self._checked_lengths: dict[Key, int] = {}
+
+    def poll(self) -> bool:
+        """Return whether a violation has been seen. Calls are cheap, since most of them check nothing."""
+        now = self._environment.now_ns
+        if self.seen_ns is None and (began_ns := now()) >= self._next_check_ns:
+            changed_keys = self._read_new_events()
+            if self._has_crash() or self._has_violation(changed_keys):
+                self.seen_ns = now()
+            self._next_check_ns = now() + max(_INTERVAL_NS, _REST_FACTOR * (now() - began_ns))
+        return self.seen_ns is not None
+
+    async def watch_traces(self, directory: Path) -> None:
+        """Check Raft's invariants at growing intervals, until one is violated.
+
+        This is only for simulated nodes, whose traces can all be read at the same instant.
+        """
+        environment = self._environment
+        while self.seen_ns is None:
+            await environment.sleep(max(_INTERVAL_NS, environment.now_ns() * (_TRACE_GROWTH - 1)) / 1e9)
+            await environment.fetch(directory)
+            if check_raft_invariants(directory, environment.nodes).verdict is Verdict.INVALID:
+                self.seen_ns = self.seen_ns or environment.now_ns()
+
+    def _read_new_events(self) -> list[Key]:
+        """File the events since the last call under their keys, and return those keys."""
+        events = self._recorder.peek(self._event_count)
+        self._event_count += len(events)
+        for event in events:
+            if event.process == NEMESIS:
+                self._nemesis_events.append(event)
+                self._pending_faults ^= {event.f}
+            else:
+                self._events_by_key.setdefault(event.key, []).append(event)
+        return list(dict.fromkeys(event.key for event in events if event.process != NEMESIS))
+
+    def _has_crash(self) -> bool:
+        """Return whether a node has exited in a way that fails the run."""
+        crashes = [node_exit for node_exit in self._exits if self._policy.is_failure(node_exit)]
+        if not crashes or self._pending_faults:  # a fault that is being applied may explain the exit
+            return False
+        faults = recorded_faults(self._nemesis_events)
+        return any(not follows_corruption(crash, faults) for crash in find_unexplained_exits(crashes, faults))
+
+    def _has_violation(self, changed_keys: Sequence[Key]) -> bool:
+        """Return whether the history of one of these keys is invalid, however it continues."""
+        for key in changed_keys if self._workload.is_prefix_closed else ():
+            events = self._events_by_key[key]
+            if len(events) <= _SHORT_EVENTS or len(events) >= _MIN_GROWTH * self._checked_lengths.get(key, 0):
+                self._checked_lengths[key] = len(events)
+                if self._is_invalid(events):
+                    return True
+        return False
+
+    def _is_invalid(self, events: Sequence[Event]) -> bool:
+        """Check the events of one key. Operations that are still pending count as indeterminate."""
+        budget = _SIMULATED_BUDGET if self._environment.is_simulated else _REAL_TIME_BUDGET
+        try:
+            return self._workload.check_prefix(History.of_events(events), budget).verdict is Verdict.INVALID
+        except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it
+            return False
