@@ -42,6 +42,7 @@ PURE = [
     ),
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
     *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
+    *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "suspects", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cell_and_job_types", "row")),
     *(

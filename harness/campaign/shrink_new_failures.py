@@ -18,7 +18,8 @@ from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.known_failures import Baseline
 from splitbrain.harness.campaign.local_pool import terminate_process
 from splitbrain.harness.campaign.plan_schema import Plan
-from splitbrain.harness.replay_command_line import user_code_flags
+from splitbrain.harness.options import to_arguments
+from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.stored_runs.saved_run import read_json
@@ -33,11 +34,16 @@ _MAX_WALL_TO_CPU_RATIO = 30
 
 
 def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline, say: Say) -> None:
-    """Shrink new failures within the plan's budget, most frequent first. Each may use half of the remaining budget.
+    """Shrink new failures within the plan's budgets: one for the simulator, and one for real nodes."""
+    for is_simulated, budget_s in ((True, plan.shrink.budget_s), (False, plan.shrink.wall_s)):
+        if budget_s:
+            _shrink_in_turn(campaign, _find_shrinkable_failures(campaign, baseline, is_simulated), budget_s, plan, say)
 
-    The last may use all of it.
-    """
-    failures, remaining_s = _find_shrinkable_failures(campaign, baseline), plan.shrink.budget_s
+
+def _shrink_in_turn(
+    campaign: CampaignDirectory, failures: Sequence[FailureGroup], remaining_s: float, plan: Plan, say: Say
+) -> None:
+    """Shrink the failures, most frequent first. Each may use half of the remaining budget, and the last all of it."""
     for index, failure in enumerate(failures):
         if index and remaining_s < _MIN_BUDGET_S:
             say(f"the budget for shrinking is spent: {len(failures) - index} of {len(failures)} were not shrunk")
@@ -49,14 +55,20 @@ def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline,
         )
 
 
-def _find_shrinkable_failures(campaign: CampaignDirectory, baseline: Baseline) -> list[FailureGroup]:
+def _find_shrinkable_failures(
+    campaign: CampaignDirectory, baseline: Baseline, is_simulated: bool
+) -> list[FailureGroup]:
     """Return the new failures that have not been shrunk yet, at most one per run.
 
-    Only the built-in Raft can be shrunk, in the simulator.
+    The built-in Raft `is_simulated`. Other systems need fresh clusters, which existing machines cannot provide.
     """
     audit = audit_campaign(campaign)
     # A row may refer to user code, and the user has only agreed to run the code in the campaign's own cells.
-    cells = {cell for cell in audit.definition.cells if cell.system == Raft.name}
+    cells = {
+        cell
+        for cell in audit.definition.cells
+        if (cell.system == Raft.name) == is_simulated and (is_simulated or cell.hosts is None)
+    }
     by_run: dict[str, FailureGroup] = {}  # a run has room for one shrunk failure
     for failure in group_failures((row for row in audit.rows if row.cell in cells), baseline.accepts):
         if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists():
@@ -67,22 +79,28 @@ def _find_shrinkable_failures(campaign: CampaignDirectory, baseline: Baseline) -
 def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:
     """Shrink one run into its `SHRUNK` subdirectory, replacing any earlier attempt.
 
-    Return the CPU seconds that it took, or all of `budget_s` if there is no shrunk run.
+    Return the part of the budget that it took, or all of `budget_s` if there is no shrunk run.
     """
     shrunk_directory, cell = run / SHRUNK, failure.example.cell
     _delete_shrunk(shrunk_directory)
-    arguments = ["shrink", str(run), "--directory", str(shrunk_directory), "--budget", str(budget_s)]
+    arguments = ["shrink", str(run), "--directory", str(shrunk_directory)]
     arguments += ["--signature", str(failure.signature)] if failure.signature else []
     arguments += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
-    last_line = _run_splitbrain(arguments, budget_s * _MAX_WALL_TO_CPU_RATIO + 60, plan.limits.memory_mb)
+    if cell.system == Raft.name:
+        arguments += ["--budget", str(budget_s)]
+        timeout_s, where = budget_s * _MAX_WALL_TO_CPU_RATIO + 60, "in the simulator"
+    else:
+        arguments += ["--wall", str(budget_s), *to_arguments(sensitive_settings(cell))]
+        timeout_s, where = budget_s + plan.choose_run_wall_s(0), "on fresh clusters"  # its last run may begin late
+    last_line = _run_splitbrain(arguments, timeout_s, plan.limits.memory_mb)
     summary = read_json(shrunk_directory / SUMMARY, Summary)
     if summary is None or summary.after is None:
         _delete_shrunk(shrunk_directory)
         is_error = last_line.startswith("splitbrain: ")
-        say(f"not shrunk: {last_line if is_error else f'not found again in the simulator within {budget_s:.3g} s'}")
+        say(f"not shrunk: {last_line if is_error else f'not found again {where} within {budget_s:.3g} s'}")
         return budget_s
     say(f"shrunk: {summary.before.format_change(summary.after)}: {shrunk_directory}")
-    return summary.cpu_s
+    return summary.wall_s or summary.cpu_s
 
 
 def _delete_shrunk(directory: Path) -> None:

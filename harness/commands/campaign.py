@@ -53,6 +53,7 @@ class PlanOptions:
     recovery_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['recovery_timeout'].help}.")] = None
     status_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['status_timeout'].help}.")] = None
     close_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['close_timeout'].help}.")] = None
+    fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False
     drop_data: Annotated[bool, Flag("--drop-data", help=f"{OPTIONS['drop_data'].help}.")] = False
     jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
     wall: Annotated[float | None, Flag(help="Start no more runs after this many seconds.")] = None
@@ -62,6 +63,9 @@ class PlanOptions:
     keep: Annotated[str | None, Flag(help="Valid runs to keep in full: all, a number, or failures (none).")] = None
     disk: Annotated[float | None, Flag(help="Prune old valid runs above this size, in megabytes.")] = None
     shrink_budget: Annotated[float | None, Flag(help="CPU seconds for shrinking new failures; 0 for none.")] = None
+    shrink_wall: Annotated[
+        float | None, Flag(help="Seconds for shrinking new failures of systems other than the built-in Raft.")
+    ] = None
     name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
 
     def to_plan_table(self) -> dict[str, Any]:
@@ -74,12 +78,13 @@ class PlanOptions:
             seeds=None if self.seeds is None else parse_seeds(self.seeds),
             time_limit_s=self.time_limit,
             **{f"{name}_s": getattr(self, name) for name in Timeouts._fields},
+            fail_fast=self.fail_fast or None,
             drop_data=self.drop_data or None,
             jobs=self.jobs,
             budget=_drop_unset(wall_s=self.wall, runs=self.runs),
             limits=_drop_unset(wall_s=self.run_wall, memory_mb=self.memory),
             keep=_drop_unset(valid=self.keep, disk_mb=self.disk),
-            shrink=_drop_unset(budget_s=self.shrink_budget),
+            shrink=_drop_unset(budget_s=self.shrink_budget, wall_s=self.shrink_wall),
         )
 
 
@@ -297,7 +302,7 @@ def _run_campaign(
         try:
             hook = FailureHook(campaign.store, on_failure)
             summary = CampaignRunner(campaign, plan, executor, progress, hook).run()
-            if summary.counts["invalid"] and plan.shrink.budget_s and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
+            if summary.counts["invalid"] and not os.environ.get("SPLITBRAIN_NO_SHRINK"):
                 accepted = gate_runner.accepted if gate_runner else EMPTY_BASELINE
                 terminal.best_effort("shrinking", lambda: shrink_failures(campaign, plan, accepted, progress.say))
             terminal.best_effort("the campaign report", lambda: write_campaign_reports(campaign))

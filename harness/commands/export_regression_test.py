@@ -4,51 +4,97 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
+from msgspec import UNSET
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.harness import escape
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
+from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.report.regression_history_and_model import choose_history
 from splitbrain.harness.report.regression_test_source import (
+    render_live_test,
     render_recorded_test,
     render_simulated_test,
     render_transactions_test,
 )
-from splitbrain.harness.run.refuse_untrusted_options import with_code
+from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
+from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
+from splitbrain.harness.shrink.real_nodes.result import MIN_TIME_LIMIT_S
+from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.test import validate_test
+from splitbrain.harness.test import Test, fix_tuning, validate_test, with_scenario, with_schedule
 from splitbrain.harness.untrusted_files import require_file
 
+_LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 
+
+@with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
 def export_command(
+    settings: dict[str, Any],
+    *,
     path: Annotated[Path, Argument(metavar="RUN", help="The directory of a run, or its artefact.json.")],
     pytest: Annotated[Path, Flag(metavar="FILE", help="The test file to write; it must not exist.")],
-    workload: Annotated[
-        str | None, Flag(help="The custom workload, if any. For safety, code named in the artefact is not run.")
+    live: Annotated[
+        bool, Flag("--live", help="Write a test that starts the system and injects the run's faults again.")
+    ] = False,
+    system: Annotated[
+        str | None,
+        Flag(help="With --live: the custom adapter, if any. For safety, code named in the artefact is not run."),
     ] = None,
+    workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
+    hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
 ) -> None:
     """Export a run as a pytest regression test.
 
     The test of a simulated run repeats the run from its seed. The test of a run on real nodes checks the recorded
-    counterexample.
+    counterexample. With --live, it starts the system instead, and fails until the bug is fixed.
     """
-    artefact = read_artefact(path)
-    definition = with_code(validate_test(artefact.definition), artefact.definition.system, workload)
-    artefact = msgspec.structs.replace(artefact, definition=definition)
-    if artefact.definition.environment == SimEnvironment.name:
-        text = render_simulated_test(artefact)
+    artefact, hints = read_artefact(path), []
+    recorded = validate_test(artefact.definition)
+    if live and recorded.environment != SimEnvironment.name:
+        confirmed = with_sensitive_settings(
+            with_hosts(with_code(recorded, system, workload), None, hosts), None, settings
+        )
+        text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, pytest.parent)
     else:
-        text = _render_history_test(artefact, path if path.is_dir() else path.parent)
-    Terminal().lines([write_test(pytest, text)])
+        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, recorded.system, workload))
+        if recorded.environment == SimEnvironment.name:
+            text = render_simulated_test(artefact)
+        else:
+            text = _render_history_test(artefact, path if path.is_dir() else path.parent)
+            hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
+    Terminal().lines([*hints, write_test(pytest, text)])
+
+
+def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
+    """Return the test with its scenario, or else with the recorded faults. Raises `UsageError`.
+
+    These become a scenario too, if possible: another node may be the leader next time, and a step waits for the
+    evidence of its fault, without which the test could not pass.
+    """
+    scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
+    if test.scenario:
+        return msgspec.structs.replace(
+            fix_tuning(test), time_limit_s=max(test.time_limit_s, MIN_TIME_LIMIT_S), drop_data=UNSET
+        )
+    if test.operations is not None or any(fault_type(window.fault).is_triggered for window in artefact.schedule):
+        return msgspec.structs.replace(scheduled, fail_fast=True)
+    run, _ = find_run(path, artefact) or (None, None)
+    scenario = read_recording(test, artefact.schedule, run).to_whole_candidate(artefact.schedule).to_scenario()
+    return validate_test(
+        msgspec.structs.replace(with_scenario(fix_tuning(test), scenario), fail_fast=True), runs_own_code=True
+    )
 
 
 def require_new_file(pytest: Path) -> None:
@@ -79,7 +125,9 @@ def _render_history_test(artefact: Artefact, run: Path) -> str:
     """
     test, history = artefact.definition, run / HISTORY
     if not history.exists():
-        raise UsageError(f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be repeated without it")
+        raise UsageError(
+            f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be checked without it; {_LIVE_HINT}"
+        )
     require_file(history)
     recorded_history = jsonl.read(history, truncated_tail="drop")
     budget = Budget(seconds=test.check_limit_s)
@@ -88,9 +136,9 @@ def _render_history_test(artefact: Artefact, run: Path) -> str:
         return render_transactions_test(artefact, recorded_history, result.isolation)
     if result.violation is None:
         failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
-        raise UsageError(f"{run}: its history is {result.verdict}, so it has no counterexample{failed}")
+        raise UsageError(f"{run}: its history is {result.verdict}, so it has no counterexample{failed}; {_LIVE_HINT}")
     exported = choose_history(result.violation, budget)
     if exported is None:
-        hint = f"write a test that passes {history} to your workload's `check`"
+        hint = f"write a test that passes {history} to your workload's `check`, or use --live"
         raise UsageError(f"{run}: its history was rejected by a custom model, which a test cannot import; {hint}")
     return render_recorded_test(artefact, exported)

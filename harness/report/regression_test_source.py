@@ -6,8 +6,10 @@ docstring.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from pprint import pformat
 
 import msgspec
@@ -17,6 +19,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.hashable_values import Boolean
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.escape import docstring, python
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import is_omitted
 from splitbrain.harness.report.regression_history_and_model import ExportedHistory
 from splitbrain.harness.run.replay_artefact import Artefact
@@ -38,11 +41,26 @@ def {name}(splitbrain_run):
     splitbrain_run.assert_valid()
 '''
 
+_LIVE_TEMPLATE = '''"""{title}
+
+The test starts the system and injects the faults below. It fails while the bug is present, and passes once it is fixed.
+Real nodes never behave the same way twice: if the test passes too easily, raise `time_limit` or add `seeds`.
+"""
+
+import pytest
+
+
+@pytest.mark.splitbrain(
+{options})
+def {name}(splitbrain_run):
+    splitbrain_run.assert_valid()
+'''
+
 _RECORDED_TEMPLATE = '''"""{title}
 
 The failing part of a history that was {where}: no order
 of these operations explains their results. The recorded history never changes, so this test must keep failing; if it
-passes, the checker has changed. `splitbrain replay` tries the faults again.
+passes, the checker has changed. `splitbrain export --live` writes a test that starts the system.
 """
 
 import pytest
@@ -62,7 +80,8 @@ def {name}():
 _TRANSACTIONS_TEMPLATE = '''"""{title}
 
 All steps on the keys of an anomaly that was {where}.
-The recorded history never changes, so this test must keep failing. `splitbrain replay` tries the faults again.
+The recorded history never changes, so this test must keep failing.
+`splitbrain export --live` writes a test that starts the system.
 """
 
 import pytest
@@ -82,8 +101,28 @@ def {name}():
 
 def render_simulated_test(artefact: Artefact) -> str:
     """Return a test that repeats the run from its seed, and fails as long as the run does."""
-    options = "".join(f"    {name}={value},\n" for name, value in _format_marker_arguments(artefact.definition).items())
-    return _SIMULATED_TEMPLATE.format(title=_format_title(artefact), name=_format_test_name(artefact), options=options)
+    options = _format_marker_arguments(artefact.definition)
+    return _SIMULATED_TEMPLATE.format(
+        title=_format_title(artefact), name=_format_test_name(artefact.definition), options=options
+    )
+
+
+def render_live_test(test: Test, failure: Signature | None, directory: Path) -> str:
+    """Return a test that runs `test` on real nodes. It names files of custom code relative to its `directory`."""
+    title = docstring(f"{failure or 'a run that passed'}: {test.name}, recorded by splitbrain {test.version}.")
+    code = {name: _make_relative(getattr(test, name), directory) for name in ("system", "workload")}
+    options = _format_marker_arguments(msgspec.structs.replace(test, **code))
+    return _LIVE_TEMPLATE.format(title=title, name=_format_test_name(test), options=options)
+
+
+def _make_relative(code: str, directory: Path) -> str:
+    """Return `file.py:Name` with the file relative to the directory. Other names are unchanged."""
+    file, colon, attribute = code.partition(":")
+    return (
+        f"{os.path.relpath(Path(file).resolve(), directory.resolve())}{colon}{attribute}"
+        if file.endswith(".py")
+        else code
+    )
 
 
 def render_recorded_test(artefact: Artefact, history: ExportedHistory) -> str:
@@ -91,7 +130,7 @@ def render_recorded_test(artefact: Artefact, history: ExportedHistory) -> str:
     provenance = f"recorded on {artefact.definition.environment} nodes by splitbrain {artefact.version}"
     return _RECORDED_TEMPLATE.format(
         title=_format_title(artefact),
-        name=_format_test_name(artefact),
+        name=_format_test_name(artefact.definition),
         where=docstring(provenance),
         reason=python(f"{provenance}, seed {artefact.seed}"),
         model=history.expression,
@@ -112,7 +151,7 @@ def render_transactions_test(artefact: Artefact, history: History, isolation: Is
     provenance = f"recorded on {artefact.definition.environment} nodes by splitbrain {artefact.version}"
     return _TRANSACTIONS_TEMPLATE.format(
         title=_format_title(artefact),
-        name=_format_test_name(artefact),
+        name=_format_test_name(artefact.definition),
         where=docstring(provenance),
         reason=python(f"{provenance}, seed {artefact.seed}"),
         model=python(isolation.model),
@@ -121,21 +160,26 @@ def render_transactions_test(artefact: Artefact, history: History, isolation: Is
     )
 
 
-def _format_marker_arguments(test: Test) -> Mapping[str, str]:
-    """Return the arguments of the pytest marker for a test, as Python. A schedule replaces `nemesis`."""
+def _format_marker_arguments(test: Test) -> str:
+    """Return the arguments of the pytest marker for a test, as Python. A schedule or a scenario replaces `nemesis`."""
     options = {name: value for name, value in test.options().items() if not is_omitted(name, value)}
     options["seeds"] = [test.seed]
     if test.schedule is not None:
         del options["nemesis"]
         options["schedule"] = msgspec.to_builtins(list(test.schedule))
+    if test.scenario:
+        del options["nemesis"]
+        options["scenario"] = list(test.scenario)
     if test.operations is not None:
         options["operations"] = msgspec.to_builtins(list(test.operations))
-    return {name: _format_literal(value) for name, value in options.items()}
+    return "".join(f"    {name}={_format_literal(value)},\n" for name, value in options.items())
 
 
 def _format_literal(value: object) -> str:
     if isinstance(value, str):
         return python(value)
+    if isinstance(value, list) and value and all(isinstance(item, str) for item in value):
+        return "[\n" + "".join(f"        {python(item)},\n" for item in value) + "    ]"
     return pformat(value, width=_WIDTH, sort_dicts=False).replace("\n", "\n    ")
 
 
@@ -177,6 +221,6 @@ def _format_title(artefact: Artefact) -> str:
     return docstring(f"{failure}: {artefact.definition.name}, seed {artefact.seed}, {provenance}.")
 
 
-def _format_test_name(artefact: Artefact) -> str:
-    words = f"{artefact.definition.name}_seed_{artefact.seed}"
+def _format_test_name(test: Test) -> str:
+    words = f"{test.name}_seed_{test.seed}"
     return "test_" + re.sub(r"[^A-Za-z0-9_]+", "_", words).lower()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from statistics import median
 
 from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
+from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Measurement, Summary
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.saved_run import read_json, read_test
 
@@ -32,9 +33,32 @@ def render_shrink_summary(summary: Summary) -> list[str]:
         *([f"recorded as    {recorded}"] if recorded != summary.signature else []),
         f"shrunk         {summary.before.format_change(summary.after)}",
         *(["minimal        no single fault can be left out"] if summary.minimal and summary.after.faults else []),
+        *_render_scenario(summary),
         *notes,
         f"to replay      {summary.command}",
     ]
+
+
+def _render_scenario(summary: Summary) -> list[str]:
+    """Return the steps of a run that was shrunk on real nodes, and how often they failed."""
+    steps = [f"{'' if index else 'scenario':<15}{step}" for index, step in enumerate(summary.scenario or ())]
+    return [*steps, f"measured       {describe_measurement(summary.measurement)}"] if steps else []
+
+
+def describe_measurement(measurement: Measurement | None) -> str:
+    """Return the failure rate of a scenario with its confidence interval, and the time to failure."""
+    if measurement is None:
+        return "the failure rate was not measured"
+    conclusive = measurement.clusters - measurement.unknown
+    interval = f"{measurement.low:.0%} to {measurement.high:.0%} with 95 % confidence"
+    parts = [f"failed on {measurement.failed} of {conclusive} fresh clusters ({interval})"]
+    if seconds := measurement.seconds:
+        parts.append(f"time to failure: median {median(seconds):.1f} s, at most {max(seconds):.1f} s")
+    if measurement.other:
+        parts.append(f"{measurement.other} failed differently")
+    if measurement.unknown:
+        parts.append(f"{measurement.unknown} more reached no verdict")
+    return "; ".join(parts)
 
 
 def render_shrunk_run(run: Path, signature: Signature | None = None) -> list[str]:

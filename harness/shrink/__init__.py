@@ -1,4 +1,6 @@
-"""Shrink a failing run to a small simulated test that violates the same rule.
+"""Shrink a failing run (`recorded_failure`) to a small test that violates the same rule.
+
+The built-in Raft is shrunk in the simulator, by the modules here. Other systems are shrunk by `real_nodes`.
 
     original_as_simulated_test -> search -> random_candidates, smaller_variants -> worker_pool -> attempt -> summary
 

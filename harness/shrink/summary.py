@@ -8,6 +8,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.nemesis.fault_result_rows import Second
 from splitbrain.harness.run.failure_timeline import TimelineEntry
 
 SUMMARY = "shrink.json"
@@ -36,11 +37,29 @@ def _format_number(value: float | None) -> str:
     return "?" if value is None else str(round(value, 3)).removesuffix(".0")
 
 
+class Measurement(msgspec.Struct, frozen=True):
+    """How a scenario did on fresh clusters, none of which the search has used to choose it.
+
+    Of the `clusters`, `failed` violated the recorded rule, `other` only another one, and `unknown` reached no verdict.
+    `low` and `high` bound the failure rate among those with a verdict, with 95 % confidence. `seconds` has the time
+    from the first round to the end of the failing one, for each failure.
+    """
+
+    clusters: int
+    failed: int
+    other: int
+    unknown: int
+    low: float
+    high: float
+    seconds: Sequence[Second]
+
+
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """The result of shrinking. If `after` is None, the failure was not reproduced, and there is no shrunk run.
 
     `minimal` means that, with this seed, no single fault can be removed. `notes` list what could not be reduced or
-    confirmed. `original` is the path of the run or the artefact that was shrunk.
+    confirmed. `original` is the path of the run or the artefact that was shrunk. Only a run that was shrunk on
+    real nodes has a `scenario`, a `measurement` and `wall_s`.
     """
 
     recorded_signature: Signature
@@ -59,4 +78,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     run: str | None = None
     artefact: str | None = None
     command: str | None = None
+    scenario: Sequence[str] | None = None
+    measurement: Measurement | None = None
+    wall_s: float | None = None
     timeline: Sequence[TimelineEntry] = ()

@@ -22,7 +22,8 @@ from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.run.replay_artefact import first_signature, read_artefact
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import read_original
+from splitbrain.harness.shrink.original_as_simulated_test import to_original
+from splitbrain.harness.shrink.recorded_failure import read_failure
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
@@ -135,13 +136,13 @@ def test_the_shape_counts_only_if_that_is_asked_for(failed):
 
 def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
     run = run_case(define_case(seed=3, mutant="Q1", tuning="random", nemesis="none", time_limit=0.5), tmp_path)
-    test = read_original(run.directory).test
+    test = to_original(read_failure(run.directory)).test
     assert test.tuning != "random"
     assert run_case(test, tmp_path).results.digest == run.results.digest
 
 
 def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, monkeypatch):
-    original = read_original(failed.directory)
+    original = to_original(read_failure(failed.directory))
     monkeypatch.setattr(smaller_variants, "without_each_fault", lambda test: [None])
     with WorkerPool(1) as simulators:
         search = Search(original, simulators, 600, lambda search: None)

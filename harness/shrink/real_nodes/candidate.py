@@ -1,0 +1,193 @@
+"""A candidate: a cluster size, a load, and faults with times and roles. It can be edited, and written as a scenario."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.scenario import (
+    ALL_NODES,
+    ANY_NODE,
+    FOLLOWERS,
+    Roles,
+    Scenario,
+    Wait,
+    WaitForLog,
+    list_single_roles,
+)
+from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.test import Test, node_names, with_scenario
+
+SMALL_CLUSTER = 3
+"""The smallest cluster that can elect a new leader."""
+
+_LEAD_IN_S = 0.5
+"""How long clients work before the first fault, so that there is data to lose."""
+_TAIL_S = 1.0
+"""How long they work after the last fault, to see what the nodes do when they come back."""
+_NO_FAULT_S = 3.0
+_LOG_TIMEOUT_S = 10.0
+
+_MIN_DURATION_S = 0.5
+_SHORTER = 1 / 4
+
+_MAX_RATE = 800.0
+_MAX_STRETCHED_S = 20.0
+
+
+class PlannedFault(Struct, frozen=True):
+    """A fault of a round. `item` is its name and options in the syntax of `--nemesis`.
+
+    `ranks` are its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses. With a
+    `pattern`, it waits for that log line, and hits the node that logged it if it `is_at_source`.
+    """
+
+    item: str
+    begin_s: float
+    end_s: float
+    ranks: tuple[int, ...] = ()
+    pattern: str | None = None
+    is_at_source: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.item.partition(":")[0]
+
+    @property
+    def is_lasting(self) -> bool:
+        return self.item.endswith(":lasting")
+
+
+class Candidate(Struct, frozen=True):
+    """A possible result of shrinking. Its `faults` are ordered by their start."""
+
+    nodes: int
+    clients: int
+    rate: float
+    has_leader: bool
+    faults: tuple[PlannedFault, ...] = ()
+    quiet_s: float = _NO_FAULT_S
+    """The length of a round that has no faults."""
+
+    def __str__(self) -> str:
+        faults = "; ".join(self._describe(fault) for fault in self.faults)
+        load = f"{_count(self.nodes, 'node')}, {_count(self.clients, 'client')}, {self.rate:g} operations per second"
+        return f"{faults if len(self.faults) in (1, 2) else _count(len(self.faults), 'fault')} ({load})"
+
+    def _describe(self, fault: PlannedFault) -> str:
+        duration = "" if fault.is_lasting else f" for {fault.end_s - fault.begin_s:.2g} s"
+        return f"{self._format_fault(fault)}{duration}"
+
+    @property
+    def seconds(self) -> float:
+        """How long clients work in one round, if no step takes any time."""
+        transient = [fault for fault in self.faults if not fault.is_lasting]
+        if not transient:
+            return self.quiet_s
+        return _LEAD_IN_S + max(fault.end_s for fault in transient) - transient[0].begin_s + _TAIL_S
+
+    # -- as a test
+
+    def apply_to(self, test: Test) -> Test:
+        """Return the test with this candidate's cluster, load and scenario."""
+        sized = replace(test, nodes=node_names(self.nodes), concurrency=self.clients, rate=self.rate, operations=None)
+        return with_scenario(sized, self.to_scenario())
+
+    def to_scenario(self) -> Scenario:
+        """Return the steps of one round."""
+        transient = [fault for fault in self.faults if not fault.is_lasting]
+        moments = sorted(
+            (
+                (time_s, index, is_stop)
+                for index, fault in enumerate(transient)
+                for is_stop, time_s in enumerate((fault.begin_s, fault.end_s))
+            ),
+        )
+        steps, last_s = [], moments[0][0] - _LEAD_IN_S if moments else 0.0
+        for time_s, index, is_stop in moments:
+            fault = transient[index]
+            if not is_stop and fault.pattern is not None:
+                steps.append(str(WaitForLog(time_s - last_s + _LOG_TIMEOUT_S, (ANY_NODE,), fault.pattern)))
+            elif round(time_s - last_s, 2):
+                steps.append(str(Wait(round(time_s - last_s, 2))))
+            steps.append(f"stop {fault.name}" if is_stop else f"start {self._format_fault(fault)}")
+            last_s = time_s
+        lasting = [f"start {fault.item}" for fault in self.faults if fault.is_lasting]
+        return (*steps, str(Wait(_TAIL_S if transient else self.quiet_s)), *lasting)
+
+    def _format_fault(self, fault: PlannedFault) -> str:
+        roles = (SOURCE,) if fault.is_at_source else self._name_ranks(fault.ranks)
+        return f"{fault.item} on {', '.join(roles)}" if roles else fault.item
+
+    def _name_ranks(self, ranks: tuple[int, ...]) -> Roles:
+        """Return the shortest roles for these ranks."""
+        if len(ranks) == self.nodes > 1:
+            return (ALL_NODES,)
+        if self.has_leader and len(ranks) > 1 and ranks == tuple(range(1, self.nodes)):
+            return (FOLLOWERS,)
+        names = list_single_roles(self.nodes) if self.has_leader else node_names(self.nodes)
+        return tuple(names[rank] for rank in ranks)
+
+    # -- edits
+
+    def with_nodes(self, count: int) -> Candidate | None:
+        """Return the candidate on a smaller cluster, or None if one of its faults is impossible there.
+
+        Each fault hits about the same share of the nodes, and each node keeps its number of clients.
+        """
+        if count == self.nodes:
+            return self
+        if count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults):
+            return None
+        if count < SMALL_CLUSTER and any(fault.is_lasting for fault in self.faults):
+            return None
+        faults = tuple(replace(fault, ranks=_scale_ranks(fault.ranks, self.nodes, count)) for fault in self.faults)
+        return replace(self, nodes=count, clients=math.ceil(self.clients / self.nodes) * count, faults=faults)
+
+    def with_duration(self, seconds: float) -> Candidate:
+        """Return the candidate with all faults active at once, for that long."""
+        return replace(self, faults=tuple(replace(fault, begin_s=0.0, end_s=seconds) for fault in self.faults))
+
+    def scale_time(self, factor: float) -> Candidate:
+        """Return the candidate with all durations and gaps multiplied by the factor."""
+        faults = (replace(fault, begin_s=fault.begin_s * factor, end_s=fault.end_s * factor) for fault in self.faults)
+        return replace(self, faults=tuple(faults))
+
+    def amplify(self) -> Candidate:
+        """Return a candidate that is likely to fail more often: it has more operations, and longer faults."""
+        stretched = self.scale_time(2) if 2 * self.seconds <= _MAX_STRETCHED_S else self
+        return replace(stretched, rate=max(self.rate, min(4 * self.rate, _MAX_RATE)))
+
+    def list_simpler(self) -> Iterator[Candidate]:
+        """Yield simpler candidates, beginning with the edits that help the most to understand a failure."""
+        size = len(self.faults)
+        while size := size // 2:
+            for first in range(0, len(self.faults), size):
+                yield replace(self, faults=self.faults[:first] + self.faults[first + size :])
+        if self.nodes > 1 and (smaller := self.with_nodes(min(SMALL_CLUSTER, self.nodes - 1))):
+            yield smaller
+        if any(_SHORTER * (fault.end_s - fault.begin_s) >= _MIN_DURATION_S for fault in self.faults):
+            yield self.scale_time(_SHORTER)
+        if self.quiet_s > _NO_FAULT_S:
+            yield replace(self, quiet_s=max(_SHORTER * self.quiet_s, _NO_FAULT_S))
+        for index, fault in enumerate(self.faults):
+            if len(fault.ranks) > 1 and not fault.item.endswith(":one-link"):
+                narrowed = replace(fault, ranks=fault.ranks[:1])
+                yield replace(self, faults=(*self.faults[:index], narrowed, *self.faults[index + 1 :]))
+        # Every node keeps the same kinds of clients, or the failure would depend on which node is the leader.
+        if (clients := self.nodes if self.nodes <= 2 else 2 * self.nodes) < self.clients:
+            yield replace(self, clients=clients)
+
+
+def _scale_ranks(ranks: tuple[int, ...], old_count: int, count: int) -> tuple[int, ...]:
+    """Return the ranks in a cluster of `count` nodes. The leader stays the leader, and followers stay followers."""
+    folded = dict.fromkeys(1 + (rank - 1) % (count - 1) if rank and count > 1 else 0 for rank in ranks)
+    return tuple(sorted(list(folded)[: max(1, round(len(ranks) * count / old_count))]))
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number or 'no'} {noun}{'s' if number > 1 else ''}"

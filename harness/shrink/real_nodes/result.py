@@ -1,0 +1,72 @@
+"""Measure the scenario that a search has found, and say what is and what is not known about it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.run.judge import Results
+from splitbrain.harness.run.replay_outcomes import confidence_interval
+from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.shrink.attempt import Target
+from splitbrain.harness.shrink.real_nodes.candidate import Candidate
+from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
+from splitbrain.harness.shrink.real_nodes.search import MAX_MEASUREMENTS, Search
+from splitbrain.harness.shrink.summary import Measurement
+from splitbrain.harness.test import Test
+from splitbrain.harness.workloads import WORKLOADS
+
+MIN_TIME_LIMIT_S = 20.0
+"""The time limit of a shrunk scenario. A correct system has to withstand it for that long."""
+
+
+def choose_time_limit(search: Search) -> float:
+    """Return the time limit of the result: more than its attempts had, so that it fails even more reliably."""
+    return max(MIN_TIME_LIMIT_S, 2 * search.time_limit_s)
+
+
+def run_measurements(
+    best: Candidate, test: Test, search: Search, clusters: FreshClusters, deadline_s: float
+) -> Iterator[Results]:
+    """Yield the results of the candidate on at least one fresh cluster, and on as many as fit before the deadline.
+
+    Their number is fixed in advance, since stopping on the basis of the results would distort the rate.
+    """
+    count = min(MAX_MEASUREMENTS, int((deadline_s - time.monotonic()) / search.estimate_wall_s(best)))
+    for index in range(max(count, 1)):
+        if index and time.monotonic() >= deadline_s:
+            return
+        yield clusters.run(best, test, choose_time_limit(search))
+
+
+def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measurement | None:
+    """Count the outcomes; None if there are none."""
+    failures = [results for results in outcomes if target.find_in(results) is not None]
+    invalid, unknown = (
+        sum(results.verdict is verdict for results in outcomes) for verdict in (Verdict.INVALID, Verdict.UNKNOWN)
+    )
+    low, high = confidence_interval(len(failures), len(outcomes) - unknown)
+    seconds = [round(measure_rounds(results.rounds), 2) for results in failures if results.rounds]
+    measurement = Measurement(len(outcomes), len(failures), invalid - len(failures), unknown, low, high, seconds)
+    return measurement if outcomes else None
+
+
+def list_notes(test: Test, search: Search, clusters: FreshClusters, is_interrupted: bool) -> list[str]:
+    """Return the limits of what the search has shown."""
+    notes, best = [], search.best
+    if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
+        cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
+        notes.append(f"{cause}; each cluster ran a single round")
+    if best is not None and search.reliable is None and not is_interrupted:
+        score = search.scores[best]
+        rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
+        notes.append(f"the failure is too rare or too slow to shrink in this time: {rate}; try a larger --wall")
+    elif best is not None and not search.is_finished:
+        notes.append("the search ended before it had tried every simpler scenario")
+    if best is not None and best.faults:
+        scores = [score for candidate, score in search.scores.items() if not candidate.faults]
+        failures, attempts = sum(score.failures for score in scores), sum(score.attempts for score in scores)
+        notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
+    others = clusters.other_failures.most_common(3)
+    return [*notes, *(f"{count} of the attempts failed differently: {signature}" for signature, count in others)]
