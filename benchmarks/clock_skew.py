@@ -15,30 +15,30 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import etcd_image
-from repeated_runs import Counters, Evidence, Scenario, parse_options, print_results, run_all
+from repeated_runs import Counters, Evidence, Row, parse_options, print_results, run_all
 
 LEASES = "--system examples/lease_lock/lease_lock.py --env local --nodes 1 --time-limit 10 --interval 1"
 DATABASE = "--nodes 3 --time-limit 15 --interval 2"
 MUTANT = "--env docker --mutant T1"
 RUNS_PER_DATABASE = 3
 
-ETCD_IMAGE = Scenario(
+ETCD_IMAGE = Row(
     "etcd-image", f"--system benchmarks/etcd_image.py --env docker {DATABASE}", ("clock",), "valid", RUNS_PER_DATABASE
 )
-SCENARIOS = [
-    Scenario("leases-wall", f"{LEASES} --tuning clock=wall", ("clock:step",), "invalid"),
-    Scenario("leases-monotonic", f"{LEASES} --tuning clock=monotonic", ("clock:step",), "valid"),
-    Scenario("etcd", f"--system etcd --env local {DATABASE}", ("clock",), "valid", RUNS_PER_DATABASE),
+ROWS = [
+    Row("leases-wall", f"{LEASES} --tuning clock=wall", ("clock:step",), "invalid"),
+    Row("leases-monotonic", f"{LEASES} --tuning clock=monotonic", ("clock:step",), "valid"),
+    Row("etcd", f"--system etcd --env local {DATABASE}", ("clock",), "valid", RUNS_PER_DATABASE),
     ETCD_IMAGE,
-    Scenario(
+    Row(
         "mongodb",
         f"--system examples/mongodb/mongodb.py --env local {DATABASE}",
         ("clock",),
         "valid",
         RUNS_PER_DATABASE,
     ),
-    Scenario("mutant", MUTANT, ("partition,clock",), "invalid"),
-    Scenario("mutant-without-clock", MUTANT, ("partition",), "valid"),
+    Row("mutant", MUTANT, ("partition,clock",), "invalid"),
+    Row("mutant-without-clock", MUTANT, ("partition",), "valid"),
 ]
 
 
@@ -56,9 +56,9 @@ COUNTERS: Counters = {"skewed clocks": count_skewed_clocks, "read through the cl
 
 def main() -> None:
     """Print the table."""
-    given = parse_options(__doc__, SCENARIOS, Path("store/clock-skew"))
+    given = parse_options(__doc__, ROWS, Path("store/clock-skew"))
     with ExitStack() as cleanup:
-        if ETCD_IMAGE in given.scenarios:
+        if ETCD_IMAGE in given.rows:
             try:
                 etcd_image.build_image()
             except (OSError, subprocess.SubprocessError) as error:

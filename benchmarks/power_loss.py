@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from repeated_runs import Counters, Evidence, Scenario, parse_options, print_results, run_all, tabulate
+from repeated_runs import Counters, Evidence, Row, parse_options, print_results, run_all, tabulate
 
 COMMON = "--env local --nodes 3 --time-limit 10 --interval 1"
 UNSAFE = {
@@ -27,13 +27,13 @@ SAFE = {
 }
 RUNS_PER_SAFE_SYSTEM = 13
 
-SCENARIOS = [
+ROWS = [
     *(
-        Scenario(f"{system}-unsafe", f"--system {system} {tuning} {COMMON}", ("disk:lose:all",), "invalid")
+        Row(f"{system}-unsafe", f"--system {system} {tuning} {COMMON}", ("disk:lose:all",), "invalid")
         for system, tuning in UNSAFE.items()
     ),
     *(
-        Scenario(
+        Row(
             f"{system}-safe",
             f"--system {system} {tuning} {COMMON}",
             ("disk:lose:all", "disk:torn:all"),
@@ -58,8 +58,8 @@ COUNTERS: Counters = {"power cuts": count_cuts, "that lost something": count_cut
 
 def main() -> None:
     """Print the table, with a last row for all safe settings together."""
-    runs = run_all(parse_options(__doc__, SCENARIOS, Path("store/power-loss")))
-    safe = [run for scenario, its_runs in runs.items() if scenario.expected == "valid" for run in its_runs]
+    runs = run_all(parse_options(__doc__, ROWS, Path("store/power-loss")))
+    safe = [run for row, its_runs in runs.items() if row.expected == "valid" for run in its_runs]
     print_results(runs, COUNTERS, [["all safe settings", "valid", *tabulate(safe, COUNTERS)]] if safe else [])
 
 

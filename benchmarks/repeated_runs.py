@@ -1,4 +1,4 @@
-"""What power_loss.py and clock_skew.py share: running `splitbrain run` with many seeds, and a table of the verdicts."""
+"""What several benchmarks share: running `splitbrain run` with many seeds, and a table of the verdicts."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ Evidence = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
-class Scenario:
-    """One row of a table: `runs` runs with these options, which take turns with the values of `--nemesis`."""
+class Row:
+    """One row of a table: `runs` runs with these options, which take turns with the values of `--nemesis`, if any."""
 
     name: str
     options: str
@@ -34,7 +34,8 @@ class Scenario:
     runs: int = 10
 
     def arguments(self, seed: int) -> list[str]:
-        return [*shlex.split(self.options), "--nemesis", self.nemeses[seed % len(self.nemeses)], "--seed", str(seed)]
+        nemesis = ["--nemesis", self.nemeses[seed % len(self.nemeses)]] if self.nemeses else []
+        return [*shlex.split(self.options), *nemesis, "--seed", str(seed)]
 
 
 @dataclass(frozen=True)
@@ -50,25 +51,25 @@ Counters = Mapping[str, Callable[[Evidence], int]]
 """Further columns of a table by title, each with what one fault adds to it."""
 
 
-def parse_options(description: str | None, scenarios: Sequence[Scenario], store: Path) -> argparse.Namespace:
-    """Return the options of the command line, with the selected scenarios as `scenarios`."""
+def parse_options(description: str | None, rows: Sequence[Row], store: Path) -> argparse.Namespace:
+    """Return the options of the command line, with the selected rows as `rows`."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--row", action="append", choices=[one.name for one in scenarios], help="all by default")
+    parser.add_argument("--row", action="append", choices=[one.name for one in rows], help="all by default")
     parser.add_argument("--runs", type=int, help="of each row; by default, each row has its own number")
     parser.add_argument("--jobs", type=int, default=1, help="runs at the same time")
     parser.add_argument("--store", type=Path, default=store, help="where runs with an unexpected verdict are kept")
     given = parser.parse_args()
     if given.jobs < 1 or (given.runs is not None and given.runs < 1):
         parser.exit(254, "--runs, --jobs: must be 1 or more\n")
-    given.scenarios = [one for one in scenarios if not given.row or one.name in given.row]
+    given.rows = [one for one in rows if not given.row or one.name in given.row]
     return given
 
 
-def run_once(scenario: Scenario, seed: int, store: Path) -> Run:
-    """Run the scenario with one seed. Its directory is kept only if the verdict is not the expected one."""
+def run_once(row: Row, seed: int, store: Path) -> Run:
+    """Run the row with one seed. Its directory is kept only if the verdict is not the expected one."""
     store.mkdir(parents=True, exist_ok=True)
-    parent = Path(tempfile.mkdtemp(prefix=f"{scenario.name}-{seed}-", dir=store.resolve()))
-    command = [sys.executable, "-m", "splitbrain", "run", *scenario.arguments(seed), "--store", str(parent), "--json"]
+    parent = Path(tempfile.mkdtemp(prefix=f"{row.name}-{seed}-", dir=store.resolve()))
+    command = [sys.executable, "-m", "splitbrain", "run", *row.arguments(seed), "--store", str(parent), "--json"]
     try:
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=LONGEST_RUN_S, check=False)
     except subprocess.TimeoutExpired:
@@ -80,26 +81,26 @@ def run_once(scenario: Scenario, seed: int, store: Path) -> Run:
         last_line = done.stderr.strip().rpartition("\n")[2]
         return Run("error", f"exit code {done.returncode}: {last_line} [{parent}]")
     evidence = [fault["evidence"] or {} for fault in results["faults"]]
-    if results["verdict"] != scenario.expected:
+    if results["verdict"] != row.expected:
         return Run(results["verdict"], f"{results['reason']} [{parent}]", evidence)
     shutil.rmtree(parent)
     return Run(results["verdict"], results["reason"], evidence)
 
 
-def run_all(given: argparse.Namespace) -> dict[Scenario, list[Run]]:
-    """Run the selected scenarios with seeds from 1 on, and report each run on stderr when it ends."""
-    jobs = [(one, seed) for one in given.scenarios for seed in range(1, (given.runs or one.runs) + 1)]
+def run_all(given: argparse.Namespace) -> dict[Row, list[Run]]:
+    """Run the selected rows with seeds from 1 on, and report each run on stderr when it ends."""
+    jobs = [(one, seed) for one in given.rows for seed in range(1, (given.runs or one.runs) + 1)]
 
     def run_job(number: int) -> Run:
-        scenario, seed = jobs[number]
-        run = run_once(scenario, seed, given.store)
-        print(f"{number + 1}/{len(jobs)} {scenario.name}, seed {seed}: {run.verdict}: {run.reason}", file=sys.stderr)
+        row, seed = jobs[number]
+        run = run_once(row, seed, given.store)
+        print(f"{number + 1}/{len(jobs)} {row.name}, seed {seed}: {run.verdict}: {run.reason}", file=sys.stderr)
         return run
 
-    runs: dict[Scenario, list[Run]] = {scenario: [] for scenario in given.scenarios}
+    runs: dict[Row, list[Run]] = {row: [] for row in given.rows}
     with ThreadPoolExecutor(given.jobs) as pool:
-        for (scenario, _), run in zip(jobs, pool.map(run_job, range(len(jobs))), strict=True):
-            runs[scenario].append(run)
+        for (row, _), run in zip(jobs, pool.map(run_job, range(len(jobs))), strict=True):
+            runs[row].append(run)
     return runs
 
 
@@ -118,15 +119,15 @@ def print_table(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None
 
 
 def print_results(
-    runs: Mapping[Scenario, Sequence[Run]], counters: Counters, totals: Iterable[Sequence[object]] = ()
+    runs: Mapping[Row, Sequence[Run]], counters: Counters, totals: Iterable[Sequence[object]] = ()
 ) -> None:
-    """Print a row for each scenario and then `totals`, followed by the commands and by every unexpected verdict."""
-    rows = [[scenario.name, scenario.expected, *tabulate(its_runs, counters)] for scenario, its_runs in runs.items()]
-    print_table(["row", "expected", "runs", "verdicts", *counters], [*rows, *totals])
+    """Print a row for each row and then `totals`, followed by the commands and by every unexpected verdict."""
+    cells = [[row.name, row.expected, *tabulate(its_runs, counters)] for row, its_runs in runs.items()]
+    print_table(["row", "expected", "runs", "verdicts", *counters], [*cells, *totals])
     print()
-    for scenario, its_runs in runs.items():
-        nemeses = " or ".join(f"`--nemesis {nemesis}`" for nemesis in scenario.nemeses)
-        print(f"- {scenario.name}: `splitbrain run {scenario.options}` with {nemeses}")
+    for row, its_runs in runs.items():
+        nemeses = " or ".join(f"`--nemesis {nemesis}`" for nemesis in row.nemeses)
+        print(f"- {row.name}: `splitbrain run {row.options}`{nemeses and f' with {nemeses}'}")
         for seed, run in enumerate(its_runs, 1):
-            if run.verdict != scenario.expected:
+            if run.verdict != row.expected:
                 print(f"  - seed {seed}: {run.verdict}: {run.reason}")
