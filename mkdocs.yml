@@ -46,6 +46,7 @@ nav:
       - Check Raft traces: raft-traces.md
       - Read reports: reports.md
       - Reproduce a failure: reproduce.md
+      - Write a scenario: scenarios.md
       - Test with pytest: pytest.md
       - Run campaigns and gate CI: campaigns.md
       - Run tests over SSH: ssh.md
