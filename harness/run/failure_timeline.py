@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import math
 import re
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
@@ -21,6 +24,8 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.faults.trace_triggered import EventFault, correct_delay
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
@@ -48,15 +53,32 @@ class TimelineEntry(msgspec.Struct, frozen=True):
 
 
 def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntry]:
-    """Return the events that led to the violation with that signature, by default the first. Empty if there is none."""
+    """Return the events that led to the violation with that signature, by default the first. Empty if there is none.
+
+    Earlier violations of other checks are among the events.
+    """
     results, check = read_results(run), signature.checker if signature else None
-    if results is None or (violation := _find_violation(results.with_failure_first(signature), check)) is None:
+    results = results and results.with_failure_first(signature)
+    if results is None or (violation := _find_violation(results, check)) is None:
         return []
     violation_entry = _build_violation_entry(violation, results.origin)
     end_s = math.inf if violation_entry is None else violation_entry.time_s
     operations = [entry for entry in _build_operation_entries(run, violation.window) if entry.time_s <= end_s]
-    entries = sorted([*_build_context_entries(run, results, end_s), *operations], key=lambda entry: entry.time_s)
+    earlier = find_earlier_violations(results, check or _first_failed_check(results)).values()
+    entries = [*_build_context_entries(run, results, end_s), *operations, *earlier]
+    entries.sort(key=lambda entry: entry.time_s)
     return [*entries, violation_entry] if violation_entry else entries
+
+
+def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:
+    """Return an entry for each check that was violated before this one. A violation without a time comes last."""
+    entries, end_s = {}, violation_s(results, check)
+    for name in results.checks:
+        violation = _find_violation(results, name)
+        entry = violation and _build_violation_entry(violation, results.origin)
+        if entry and (end_s is None or entry.time_s < end_s):
+            entries[name] = TimelineEntry(entry.time_s, "violation", f"check {short(name)}: {entry.text}")
+    return entries
 
 
 def violation_s(results: SavedResults, check: str) -> float | None:
@@ -64,6 +86,21 @@ def violation_s(results: SavedResults, check: str) -> float | None:
     violation = _find_violation(results, check)
     entry = violation and _build_violation_entry(violation, results.origin)
     return entry.time_s if entry else None
+
+
+def list_counterexample_calls(results: SavedResults, check: str) -> Sequence[Call]:
+    """Return the last operations of that check's counterexample, if it has one."""
+    return (_find_violation(results, check) or _Violation()).window[-_MAX_OPERATIONS:]
+
+
+def list_cited_nodes(results: SavedResults, check: str) -> set[str]:
+    """Return the nodes whose trace records contradict that check's first invariant, if it has invariants."""
+    invariants = (_find_violation(results, check) or _Violation()).invariants[:1]
+    return {cited.partition("/")[0] for invariant in invariants for cited in invariant.records}
+
+
+def _first_failed_check(results: SavedResults) -> str:
+    return next(name for name, check in results.checks.items() if check.verdict is Verdict.INVALID)
 
 
 def _to_seconds(time_ns: float) -> float:
@@ -74,7 +111,9 @@ def _to_seconds(time_ns: float) -> float:
 # -- the violation -----------------------------------------------------------------------------------------------------
 
 
-class _Call(msgspec.Struct, frozen=True):
+class Call(msgspec.Struct, frozen=True):
+    """An operation, with its times in nanoseconds."""
+
     text: str
     process: Process
     call_time: float | None = None
@@ -91,7 +130,7 @@ class _Violation(msgspec.Struct, frozen=True):
 
     rule: str = ""
     time_ns: Integer | None = None
-    window: Sequence[_Call] = ()
+    window: Sequence[Call] = ()
     invariants: Sequence[_Invariant] = ()
 
 
@@ -121,7 +160,7 @@ def _build_violation_entry(violation: _Violation, origin: Origin | None) -> Time
 # -- operations --------------------------------------------------------------------------------------------------------
 
 
-def _build_operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[TimelineEntry]:
+def _build_operation_entries(run: Path, window: Sequence[Call]) -> Iterator[TimelineEntry]:
     """Yield the operations of the counterexample, and all other operations if the test is a short script."""
     test = read_test(run)
     evidence = {(op.process, op.call_time): op for op in window[-_MAX_OPERATIONS:]}
@@ -135,7 +174,7 @@ def _build_operation_entries(run: Path, window: Sequence[_Call]) -> Iterator[Tim
             yield TimelineEntry(_to_seconds(op.call_time), "operation", text, op_id in evidence)
 
 
-def _read_scripted_operations(run: Path, test: SavedTest) -> list[_Call]:
+def _read_scripted_operations(run: Path, test: SavedTest) -> list[Call]:
     """Return all operations of a test that scripts only a few; otherwise an empty list."""
     if not isinstance(test.operations, list) or len(test.operations) > _MAX_OPERATIONS:
         return []
@@ -143,7 +182,7 @@ def _read_scripted_operations(run: Path, test: SavedTest) -> list[_Call]:
         require_file(run / HISTORY)
         if (run / HISTORY).stat().st_size <= _SMALL_HISTORY_BYTES:
             ops = islice(formats.read(run, truncated_tail="drop", keyed="no"), len(test.operations))
-            return [_Call(str(op), op.process, op.call_time, op.return_time if op.returned else None) for op in ops]
+            return [Call(str(op), op.process, op.call_time, op.return_time if op.returned else None) for op in ops]
     return []
 
 
@@ -163,7 +202,7 @@ def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> li
     One more entry counts the omitted events.
     """
     spans = [
-        *_build_fault_entries(results),
+        *build_fault_entries(run, results),
         *((entry, -math.inf) for entry in _build_node_entries(run, results.origin)),
     ]
     spans = sorted((span for span in spans if span[0].time_s <= end_s), key=lambda span: span[0].time_s)
@@ -174,13 +213,39 @@ def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> li
     return [*still_active, *last]
 
 
-def _build_fault_entries(results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
+def build_fault_entries(run: Path, results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
     """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant."""
-    for row in results.fault_rows:
+    for row in read_fault_rows(run, results):
         text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
         yield TimelineEntry(row.begin, "fault", text), math.inf if row.end is None else row.end
         if row.end is not None:
             yield TimelineEntry(row.end, "heal", f"{short(row.fault)} ends"), -math.inf
+
+
+def read_fault_rows(run: Path, results: SavedResults) -> list[FaultRow]:
+    """Return the run's faults. The delay of each triggered fault is measured in its node's trace, if there is one."""
+    traces = {path.parent.name: path for path in node_files(run, "trace.jsonl")}
+
+    @cache
+    def read_times_s(node: str, kind: str) -> list[float]:
+        return sorted(event.time_s(results.origin) for event in _read_events(traces[node], [kind]))
+
+    def measure_ms(row: FaultRow, kind: str) -> float | None:
+        times_s = read_times_s(row.nodes[0], kind)
+        count = bisect_right(times_s, row.begin)
+        return (row.begin - times_s[count - 1]) * 1e3 if count else None
+
+    @cache
+    def can_measure(node: str) -> bool:
+        boot = next(_read_events(traces[node], ["boot"]), None) if node in traces else None
+        return boot is not None and (boot.has_clock_of(results.origin) if results.origin else boot.clock == "virtual")
+
+    return [
+        replace(row, resolved=correct_delay(row.resolved, partial(measure_ms, row)))
+        if row.fault == EventFault.name and row.nodes and can_measure(row.nodes[0])
+        else row
+        for row in results.fault_rows
+    ]
 
 
 class _TraceEvent(msgspec.Struct, frozen=True):
@@ -201,6 +266,10 @@ class _TraceEvent(msgspec.Struct, frozen=True):
     def time_s(self, origin: Origin | None) -> float:
         """Return the event's time in seconds since the run began."""
         return _to_seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
+
+    def has_clock_of(self, origin: Origin | None) -> bool:
+        """Return False if the event names the clock of another machine, whose times say nothing about the order."""
+        return origin is None or self.clock in (None, origin.clock)
 
     def text(self) -> str | None:
         """Describe the event as a phrase that follows the node's name, or return None if timelines omit it."""
@@ -228,18 +297,23 @@ def _parse_trace_event(line: str | bytes) -> _TraceEvent | None:
 
 def _read_notable_events(trace: Path) -> Iterator[_TraceEvent]:
     """Yield the elections, truncations, boots, snapshot installations and configuration changes in a trace."""
-    is_rare = re.compile(rb'"kind": ?"(?:become_leader|truncate|boot|snapshot_install|config)"').search
+    return _read_events(trace, ("become_leader", "truncate", "boot", "snapshot_install", "config"))
+
+
+def _read_events(trace: Path, kinds: Sequence[str]) -> Iterator[_TraceEvent]:
+    """Yield the events of these kinds in a trace."""
+    is_wanted = re.compile(f'"kind": ?"(?:{"|".join(map(re.escape, kinds))})"'.encode()).search
     with suppress(OSError), trace.open("rb") as file:
         lines = iter(lambda: file.readline(_MAX_TRACE_LINE_BYTES), b"")
-        yield from filter(None, map(_parse_trace_event, filter(is_rare, lines)))
+        yield from filter(None, map(_parse_trace_event, filter(is_wanted, lines)))
 
 
 def _build_node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEntry]:
     """Yield an entry for each notable trace event, except first boots and events timed by another machine's clock."""
     for trace in node_files(run, "trace.jsonl"):
         for index, record in enumerate(_read_notable_events(trace)):
-            if origin and record.clock not in (None, origin.clock):
-                break  # another machine's times say nothing about the order
+            if not record.has_clock_of(origin):
+                break
             if (index or record.kind != "boot") and (text := record.text()):
                 yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"))
 

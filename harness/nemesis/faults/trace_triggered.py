@@ -6,8 +6,9 @@ Faults at random times almost never hit the millisecond in which a node truncate
 
 from __future__ import annotations
 
+import re
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import Annotated, Final
 
@@ -111,6 +112,24 @@ class TriggeredInjection(Injection, frozen=True, tag_field="kind"):
 
     def remains(self, observed: Observations) -> str | None:
         return None
+
+
+def correct_delay(description: str, measure_ms: Callable[[str], float | None]) -> str:
+    """Return the description of a triggered fault with the delay that it had in this run.
+
+    A schedule repeats a fault at a fixed time, and with the delay of the run in which it was triggered. The description
+    is part of the digest, so it can only be corrected afterwards. `measure_ms` returns the time from the node's last
+    trace event of a kind to the beginning of the fault, or None if there was no such event.
+    """
+    match = re.fullmatch(r"(.*), [\d.]+ ms after (\w+)", description)
+    if match is None:
+        return description
+    effect, record = match.groups()
+    delay_ms = measure_ms(record)
+    is_armed = effect.endswith("of syncing")  # the power fails some time after the fault begins
+    if is_armed:
+        effect += f" or in {_SYNC_S * 1000:g} ms"
+    return effect if delay_ms is None else f"{effect}, {'armed ' if is_armed else ''}{delay_ms:.2f} ms after {record}"
 
 
 class Kill(TriggeredInjection, frozen=True, tag="kill"):
