@@ -13,7 +13,7 @@ from typing import Any
 
 from splitbrain.harness.environments.base import DiskSetting
 from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.raft_impl.storage import faulty
+from splitbrain.raft_impl.storage import faulty, marks
 from splitbrain.raft_impl.storage.files import Files
 from splitbrain.raft_impl.storage.memory import MemoryFiles
 
@@ -44,6 +44,11 @@ class SimDisk:
         self._delay_ns = 0
         self._pending_sync: tuple[int, Callable[[Any], None], Any] | None = None
 
+    @property
+    def loses_unsynced_writes(self) -> bool:
+        """Whether a crash now has the effect of a power failure."""
+        return self._setting.volatile or self._setting.torn
+
     def open_files(self) -> Files:
         """Return the disk's files for a new process. Writes that the previous process had buffered are lost."""
         if self._is_faultless:
@@ -51,6 +56,14 @@ class SimDisk:
         faults = faulty.DiskFaults(lambda: self._setting, _no_wait, self.evidence, _no_report)
         self._faulty_files = faulty.FaultyFiles(self._memory_files, faults)
         return self._faulty_files
+
+    def list_files(self) -> list[str]:
+        """Return the names of the log's segments and of the snapshot."""
+        return [name for name in self._memory_files.names() if name != marks.NAME]
+
+    def measure_files(self) -> dict[str, int]:
+        """Return the sizes of these files, without the writes that a process holds back."""
+        return {name: len(self._memory_files.read(name)) for name in self.list_files()}
 
     def wipe(self) -> None:
         """Remove all files. The process must have ended."""

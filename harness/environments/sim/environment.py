@@ -32,6 +32,8 @@ from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile
 from splitbrain.harness.environments.sim.raft_server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.environments.sim.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
+from splitbrain.harness.environments.sim.recorded_server import RecordedServer, note_drop
+from splitbrain.harness.environments.sim.recording import Recording
 from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
@@ -80,11 +82,18 @@ class SimEnvironment(SimRuntime, Environment):
         self._traces: list[SimTraceFile] = []
         self._next_connection = 0
         self._subscribers: dict[str, Callable[[Node, str, int], None]] = {}
+        self._recording: Recording | None = None
         self.members = Members(self, system)
 
     @classmethod
     def why_unavailable(cls) -> str | None:
         return None
+
+    def record(self, times_ns: Iterable[int]) -> Recording:
+        """Record the run up to the last of these times, and the nodes' states at each. Call this before `setup`."""
+        self._recording = Recording(self._loop, times_ns)
+        self.network.on_drop = note_drop
+        return self._recording
 
     # -- machines and faults
 
@@ -113,7 +122,8 @@ class SimEnvironment(SimRuntime, Environment):
                 self._subscribers[record.kind](node, record.kind, self._loop.now_ns)
 
         config = self._node_config(node, self.nodes)
-        return SimServer(config, self._loop, self.network, self._seed, add, self._sound_disks)
+        create = SimServer if self._recording is None else partial(RecordedServer, self._recording)
+        return create(config, self._loop, self.network, self._seed, add, self._sound_disks)
 
     def _node_config(self, member: str, founders: tuple[Node, ...]) -> NodeConfig:
         """Return a member's Raft configuration: the defaults and a seeded segment size, overridden by the tuning."""
@@ -128,6 +138,8 @@ class SimEnvironment(SimRuntime, Environment):
         )
 
     async def teardown(self) -> bool:
+        if self._recording is not None:
+            self._recording.close()
         for server in self.servers.values():
             server.kill()
         for trace in self._traces:

@@ -54,6 +54,8 @@ class SimNetwork:
         self._shaped: dict[tuple[Node, Node], ShapedLink] = {}
         self.loses_requests = False
         """Whether client packets are also lost and retransmitted."""
+        self.on_drop: Callable[[bytes, str], None] = lambda packet, reason: None
+        """Called with each packet between nodes that is dropped, and the reason."""
         self._baselines: dict[tuple[PacketFilter, Node], int] = {}
         self.counts: defaultdict[Node, PacketCounts] = defaultdict(PacketCounts)
         """What faults have done to the packets that arrived at each node."""
@@ -151,6 +153,7 @@ class SimNetwork:
         def send(packet: bytes) -> None:
             draw = uniform()
             if draw < _LOSS_PROBABILITY:
+                self.on_drop(packet, "random loss")
                 return
             after(_draw_delay_ns(uniform), arrive, packet)
             if draw < _LOSS_PROBABILITY + _DUPLICATE_PROBABILITY:
@@ -172,8 +175,12 @@ class SimNetwork:
         if is_cut or is_isolated:
             self.counts[destination].dropped += is_cut
             self.counts[destination].isolated += is_isolated
+            self.on_drop(packet, "partition")
         elif (link := self._shaped.get((source, destination))) is not None:
-            for delay_ns in link.delays_ns(self._loop.now_ns, len(packet) + _HEADER_BYTES):
+            delays_ns = link.delays_ns(self._loop.now_ns, len(packet) + _HEADER_BYTES)
+            if not delays_ns:
+                self.on_drop(packet, "packet fault")
+            for delay_ns in delays_ns:
                 self._loop.after(delay_ns, deliver, packet)
         else:
             deliver(packet)

@@ -273,7 +273,7 @@ class SimServer:
         if sender is not None:
             self._network.arrive(member_node(sender), self.name, partial(self.receive, sender), frame)
         elif not self._network.is_cut_from_clients(self.name):
-            self.request("old", frame, _discard_reply)
+            self.request("old", frame, discard_reply)
 
     def request(self, connection: str, frame: bytes, answer: ReplyCallback) -> None:
         """Handle a client's request, or defer it while the process is stopped. Answer None if it is not running."""
@@ -340,8 +340,7 @@ class SimServer:
         self._feed_input(self._end_sync, node, target)
         self._poll(boot)
 
-    @staticmethod
-    def _end_sync(node: RaftNode, target: Task) -> None:
+    def _end_sync(self, node: RaftNode, target: Task) -> None:
         """Perform the sync by calling `target`, then tell the node that its writes are durable."""
         target()
         node.synced()
@@ -383,7 +382,7 @@ class SimServer:
             if effects is None:
                 return
             for peer, message in effects.messages:
-                self._send(peer, message)
+                self._send(peer, message, encode(message))
             for token, reply in effects.replies:
                 self._reply_callbacks.pop(token)(encode(reply))
                 # Never replay a rejected update: its client believes that it did not happen, and no session would
@@ -402,10 +401,10 @@ class SimServer:
         for server in (self, *[peer for _, peer in self._peers.values()]):
             server.replay_buffer.add(None, is_ok, frame)
 
-    def _send(self, peer: str, message: Message) -> None:
-        """Send a message to a known peer, and store it in that peer's replay buffer."""
+    def _send(self, peer: str, message: Message, frame: bytes) -> None:
+        """Send an encoded message to a known peer, and store it in that peer's replay buffer."""
         if peer in self._peers:
-            (send, server), frame = self._peers[peer], encode(message)
+            send, server = self._peers[peer]
             send(frame)
             # Store packets that a partition drops as a separate kind: the first of them continue where the receiver
             # stopped.
@@ -413,7 +412,7 @@ class SimServer:
             server.replay_buffer.add(self._config.node, kind, frame)
 
 
-def _discard_reply(frame: bytes | None) -> None:
+def discard_reply(frame: bytes | None) -> None:
     """Ignore the reply to a replayed request, for which no client waits."""
 
 
