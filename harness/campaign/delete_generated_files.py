@@ -23,7 +23,7 @@ from splitbrain.harness.run.node_file_listing import list_node_files
 from splitbrain.harness.shrink import summary as shrink
 from splitbrain.harness.stored_runs.saved_run import read_json, read_results, read_test
 
-_OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
+_OUTPUT, _TIMELINE, _DIAGRAM, _LOCK = "output.txt", "timeline.txt", "diagram.json", "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
 _CAMPAIGN_FILES = (
     *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md"),
@@ -86,7 +86,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
         if read_test(run).environment != "sim":
             names += [store.STATUS_LOG, store.NODE_FILES]
         if _is_shrunk(run):
-            names += [_TIMELINE, shrink.SUMMARY]
+            names += [_TIMELINE, _DIAGRAM, shrink.SUMMARY]
         if _may_have_artefact(run, present):
             names.append(store.ARTEFACT)
         names += [store.REPORT, store.RESULTS]

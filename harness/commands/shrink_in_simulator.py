@@ -3,26 +3,32 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import write_reports
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import shell
+from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.replay_command_line import replay_command
+from splitbrain.harness.report.diagram.build import build_diagram
+from splitbrain.harness.report.diagram.diagram_file import DIAGRAM
 from splitbrain.harness.report.shrink_text import render_shrink_summary
 from splitbrain.harness.run.build_and_run import run_test
-from splitbrain.harness.run.failure_timeline import timeline
+from splitbrain.harness.run.failure_timeline import find_earlier_violations, timeline
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.summary import SUMMARY, Summary
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import PAGE, RunDirectory, replace_file, save
-from splitbrain.harness.stored_runs.saved_run import load_results
+from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results
 from splitbrain.harness.test import Test
 
 
@@ -46,17 +52,20 @@ def run_search(original: Original, budget_s: float, jobs: int, terminal: Termina
 def save_shrunk_run(summary: Summary, test: Test, target: Target, run: RunDirectory, terminal: Terminal) -> Summary:
     """Run the shrunk test again as an ordinary, stored run. Return the summary, completed with that run's details.
 
-    The summary and the timeline are saved with the run. Raises `EnvironmentFailure` if the failure does not recur.
+    The summary, the timeline and the diagram are saved with the run. Raises `EnvironmentFailure` if the failure does
+    not recur.
     """
     began_s = time.process_time()
     results = run_test(test, run, terminal.say)
     if (signature := target.find_in(results)) is None:
         raise EnvironmentFailure(f"{run.path}: the shrunk run did not fail as before: {results.reason}")
-    write_reports(test, results, run, terminal)
+    _save_diagram(test, run.path, results.digest, signature, terminal)
+    saved = load_results(run.path).with_failure_first(signature)
     summary = replace(
         summary,
         signature=signature,
-        reason=load_results(run.path).with_failure_first(signature).checks[signature.checker].reason,
+        reason=saved.checks[signature.checker].reason,
+        notes=[*summary.notes, *_suggest_earlier_checks(saved, signature.checker, run.path)],
         cpu_s=round(summary.cpu_s + time.process_time() - began_s, 2),
         seed=test.seed,
         digest=results.digest,
@@ -68,7 +77,23 @@ def save_shrunk_run(summary: Summary, test: Test, target: Target, run: RunDirect
     save(run.path / SUMMARY, summary)
     text = "".join(f"{entry}\n" for entry in summary.timeline)
     terminal.best_effort("timeline.txt", lambda: replace_file(run.path / "timeline.txt", text.encode()))
+    write_reports(test, results, run, terminal)
     return summary
+
+
+def _save_diagram(test: Test, run: Path, digest: str | None, signature: Signature, terminal: Terminal) -> None:
+    """Save the diagram for the run's page. The shrunk run is of use without it, so an error is only reported."""
+    try:
+        replace_file(run / DIAGRAM, msgspec.json.encode(build_diagram(test, run, digest, signature)))
+    except Exception as error:  # noqa: BLE001 - see above
+        terminal.say(f"{run / DIAGRAM}: no diagram could be written: {error!r}")
+
+
+def _suggest_earlier_checks(results: SavedResults, check: str, run: Path) -> Iterator[str]:
+    """Yield a note for each check that was violated earlier, and so is probably closer to the cause."""
+    for name, entry in find_earlier_violations(results, check).items():
+        command = f"splitbrain shrink {shell(str(run))} --check {shell(name)}"
+        yield f"the check {name} was violated earlier, at {entry.time_s:.3f} s; to follow it instead: {command}"
 
 
 def print_summary(summary: Summary, terminal: Terminal) -> None:

@@ -15,6 +15,9 @@ from typing import NamedTuple
 
 from splitbrain.harness import escape as escaped
 
+ORIGINAL_LINK = '<a id="original" href="'
+"""How the link from a shrunk run to its original begins. A relative address follows."""
+
 
 class Table(NamedTuple):
     """A table with a title, omitted if it has no rows."""

@@ -36,7 +36,7 @@ from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.fault_evidence_text import describe_evidence
 from splitbrain.harness.report.html_helpers import Table
-from splitbrain.harness.report.page import failure_context
+from splitbrain.harness.report.page import failure_context, shrunk_run
 from splitbrain.harness.report.page.chart_data_types import (
     ClockErrorPeriod,
     CounterexamplePeriod,
@@ -68,7 +68,7 @@ from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
 from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import meaning
-from splitbrain.harness.run.failure_timeline import timeline, violation_s
+from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
 from splitbrain.harness.run.status_log import StatusSample, read_samples
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
@@ -90,6 +90,7 @@ _LIVE_CHECK_LIMIT_S = 2.0
 """The time limit for checking a run that is still in progress, whose page is rebuilt every few seconds."""
 
 _MAX_FAILED_OPERATIONS = 5
+_MIN_OPERATIONS_FOR_STATISTICS = 100
 _MAX_NODES = 200
 _MAX_LOST_FILES = 10
 _MAX_LOSS_ROWS = 300
@@ -134,8 +135,8 @@ def build_report(
 ) -> Report:
     """Return the report on a run directory, or on a history in any format that `splitbrain check` reads.
 
-    The report on a run is about the violation with that `signature`, by default the first. Raises `HistoryError` if it
-    cannot be read, and `ModelError` for a model or initial value that does not fit.
+    The report on a run is about the violation with that `signature`, by default the first or the one that was
+    shrunk. Raises `HistoryError` if it cannot be read, and `ModelError` for a model or initial value that does not fit.
     """
     file = find_history_file(path)
     return _build_run_report(path, signature) if file is None else _build_file_report(file, options)
@@ -157,13 +158,15 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     The history is checked here if the run has no results, or if they lack the counterexample.
     """
     results, test = read_results(directory) or _load_results_from_row(directory), read_test(directory)
+    shrunk = shrunk_run.read_summary(directory)
+    signature = signature or (shrunk.signature if shrunk else None)
     results = results and results.with_failure_first(signature)
     is_pruned = results is not None and not (directory / HISTORY).exists()
     history = (
         History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
     )
     scale = TimeScale.from_history(history)
-    rows = results.fault_rows if results else fault_rows(read_events(directory / HISTORY) or ())
+    rows = read_fault_rows(directory, results) if results else fault_rows(read_events(directory / HISTORY) or ())
     faults = list(map(_build_fault_period, rows))
     isolation = read_isolation_level(directory)
     example = _find_counterexample(history, results, test, isolation)
@@ -187,9 +190,12 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         ],
         commands=_suggest_commands(directory, results, test),
         evidence=_render_evidence(results, example, history, data, violation),
-        timeline=render_timeline(timeline(directory)),
+        timeline=render_timeline(timeline(directory, signature)),
         tables=_build_tables(results, faults),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
+        original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
+        diagram=shrunk_run.render_stored_diagram(directory),
+        has_statistics=shrunk is None or len(history) >= _MIN_OPERATIONS_FOR_STATISTICS,
     )
     return Report(content, data)
 

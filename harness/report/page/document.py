@@ -18,20 +18,29 @@ from splitbrain.harness.report.page.chart_data_types import PageData
 
 
 class Chart(NamedTuple):
-    """A chart of the page, drawn by the script of the same name. It is omitted if `is_shown` returns False."""
+    """A chart of the page, drawn by the script of the same name. It is omitted if `is_shown` returns False.
+
+    A chart that `is_statistical` says nothing about the few operations of a shrunk run.
+    """
 
     name: str
     title: str
     description: str
     is_shown: Callable[[PageData], bool] = lambda _: True
     scrolls: bool = False
+    is_statistical: bool = False
 
 
 CHARTS = (
     Chart("faults", "Faults", "When each fault was active, shaded in every chart", lambda data: bool(data.faults)),
     Chart("timeline", "Operations", "Every operation as a bar", scrolls=True),
-    Chart("latency", "Latency", "How long each operation took, with the median and the slowest 5 % and 1 %"),
-    Chart("rate", "Rate", "Operations per second: ok above the line, fail and info below it"),
+    Chart(
+        "latency",
+        "Latency",
+        "How long each operation took, with the median and the slowest 5 % and 1 %",
+        is_statistical=True,
+    ),
+    Chart("rate", "Rate", "Operations per second: ok above the line, fail and info below it", is_statistical=True),
     Chart(
         "cluster",
         "Nodes",
@@ -57,7 +66,7 @@ class LogExcerpt(NamedTuple):
 
 
 class PageText(NamedTuple):
-    """The texts of the page. `evidence` and `timeline`, which explain the verdict, are HTML made from escaped texts."""
+    """The texts of the page. `evidence`, `timeline`, `original` and `diagram` are HTML made from escaped texts."""
 
     title: str
     verdict: str
@@ -69,11 +78,17 @@ class PageText(NamedTuple):
     tables: Sequence[Table]
     logs: Sequence[LogExcerpt]
     timeline: str = ""
+    original: str = ""
+    diagram: str = ""
+    has_statistics: bool = True
 
 
 def render_run_page(content: PageText, data: PageData) -> str:
     """Return the whole page."""
     jump = '<button type="button" id="jump" title="Show the counterexample (c)">counterexample</button>'
+    charts = [
+        chart for chart in CHARTS if chart.is_shown(data) and (content.has_statistics or not chart.is_statistical)
+    ]
     return html_helpers.render_document(
         title=content.title,
         verdict=content.verdict,
@@ -82,9 +97,9 @@ def render_run_page(content: PageText, data: PageData) -> str:
         notes=content.notes,
         commands=content.commands,
         main=Template(read_asset("page/charts.html")).substitute(
-            evidence=content.evidence + content.timeline,
+            evidence=content.original + content.evidence + content.timeline + content.diagram,
             jump=jump if data.window else "",
-            charts="".join(_render_chart(chart) for chart in CHARTS if chart.is_shown(data)),
+            charts="".join(map(_render_chart, charts)),
             tables="".join([*map(render_table_section, content.tables), *map(_render_log, content.logs)]),
             data=_encode_json(data),
         ),

@@ -31,6 +31,7 @@ from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import load_campaign_history
+from splitbrain.harness.report.html_helpers import ORIGINAL_LINK
 from splitbrain.harness.report.web.confined_file_access import (
     StorePath,
     list_directory,
@@ -130,6 +131,8 @@ class Server:
         else:
             page, live = await self._pages.render(directory), is_live(directory)
         page = page.replace("<body>", f"<body>{render_template('links.html', {'path': target.path})}", 1)
+        # The address is relative to the run's real directory, but the request may have come through `latest`.
+        page = page.replace(ORIGINAL_LINK, f"{ORIGINAL_LINK}/store/{quote_path(target.path)}/", 1)
         return HTMLResponse(page, headers=_add_security_headers(_RELOAD_HEADERS if live else {}, _STORE_CONTENT_CSP))
 
     def _render_campaign(self, campaign: CampaignDirectory) -> str:

@@ -64,7 +64,8 @@ def changed(run, **definition):
 @pytest.mark.parametrize(("environment", "jobs"), [("sim", 1), ("docker", 2)])
 def test_a_failure_becomes_a_small_test_that_needs_each_fault_and_the_bug(failed, environment, jobs):
     code, found = shrink(changed(failed, environment=environment), "--jobs", jobs, "--pytest", "test_small.py")
-    assert (code, found["minimal"], found["notes"]) == (0, True, [])
+    assert (code, found["minimal"]) == (0, True)
+    assert [note for note in found["notes"] if not note.endswith("--check invariants")] == []
     (function,) = (value for name, value in runpy.run_path("test_small.py").items() if name.startswith("test_"))
     options = dict(function.pytestmark[0].kwargs)
     (options["seed"],), _ = options.pop("seeds"), options.pop("env")

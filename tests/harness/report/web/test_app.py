@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote_to_bytes, urljoin
 
 import pytest
 
@@ -66,6 +66,9 @@ def store(stale_read: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
             os.truncate(damaged / "history.jsonl", 2 << 30)
         else:
             (damaged / name).write_bytes(b"{[\x00\xff" * 1000)
+    shrunk = Path(shutil.copytree(stale_read, failed / "shrunk", ignore=shutil.ignore_patterns("report.html")))
+    (shrunk / "shrink.json").write_text('{"original": "/moved/test/failed"}')
+    (store / "current").symlink_to("test/failed/shrunk")
     (store / "latest").symlink_to("test/failed")
     (failed / "out").symlink_to(home)
     (failed / "out.txt").symlink_to(home / "secret.txt")
@@ -101,6 +104,12 @@ def test_it_lists_runs_and_filters_them(client: Client) -> None:
     assert b"under-way/" not in page
     for query in ("verdict=valid", "nemesis=membership", "system=etcd", "until=2020-01-01", "version=none"):
         assert b"No run matches" in client.get(f"/?{query}")[1], query
+
+
+def test_a_shrunk_run_links_to_its_original_even_through_a_symlink(client: Client) -> None:
+    link = re.search('id="original" href="([^"]*)"', client.get("/store/current/report.html")[1].decode())
+    assert link
+    assert urljoin("http://localhost/store/current/", link[1]) == "http://localhost/store/test/failed/report.html"
 
 
 @pytest.mark.parametrize("query", ["verdict=perhaps", "since=yesterday", "page=0", "page=x", "page=" + "9" * 50])

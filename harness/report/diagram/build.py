@@ -1,0 +1,100 @@
+"""Build the diagram of a stored simulated run, by simulating it again with a recording.
+
+The time of a violation is known only once a run has been checked. The second simulation uses it to stop recording
+there, and to keep the nodes' states of that moment.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+
+from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import short
+from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.report.diagram.diagram_file import MAX_TEXT_LENGTH, Diagram, Row
+from splitbrain.harness.report.diagram.repetitions import find_repetitions
+from splitbrain.harness.report.diagram.rows import Marker, build_rows
+from splitbrain.harness.report.diagram.state_table import compare_states
+from splitbrain.harness.run import failure_timeline
+from splitbrain.harness.run.build_and_run import run_test
+from splitbrain.harness.run.violation_records import LivenessViolation
+from splitbrain.harness.store import RunDirectory
+from splitbrain.harness.stored_runs.saved_run import SavedResults, convert_or_none, load_results
+from splitbrain.harness.test import Test
+from splitbrain.harness.untrusted_files import MAX_INTEGER
+
+_REPETITION_PERIOD_NS = 3_000_000_000
+
+
+def build_diagram(test: Test, run: Path, digest: str | None, signature: Signature) -> Diagram:
+    """Return the diagram of the violation with that signature. `run` holds a run of `test`, which had this digest.
+
+    Raises `EnvironmentFailure` if the second simulation differs from the first.
+    """
+    results, check = load_results(run).with_failure_first(signature), signature.checker
+    liveness = convert_or_none(results.checks[check].violation, LivenessViolation)
+    last_ns = _find_end_ns(results, check, liveness)
+    earlier = failure_timeline.find_earlier_violations(results, check)
+    times_ns = {name: _to_ns(entry.time_s) for name, entry in earlier.items() if _to_ns(entry.time_s) < last_ns}
+    recording = _record(test, digest, [*times_ns.values(), last_ns])
+    times_ns[check], end_ns = last_ns, recording.end_ns
+
+    markers = [*_mark_faults(run, results), *_mark_operations(results, check)]
+    markers, states = [marker for marker in markers if marker.time_ns <= end_ns], []
+    for name, time_ns in sorted(times_ns.items(), key=lambda item: item[1]):
+        text = short(f"check {name}: {results.checks[name].reason}", MAX_TEXT_LENGTH)
+        time_s, cited = min(time_ns, end_ns) / 1e9, failure_timeline.list_cited_nodes(results, name)
+        markers.append(Marker(min(time_ns, end_ns), Row(time_s, "violation", text), follows_steps=True))
+        states.append(compare_states(time_s, text, recording.states[time_ns], cited))
+    rows, arrows = build_rows(recording.steps, markers, is_liveness_failure=liveness is not None)
+    if liveness is None:
+        return Diagram([CLIENTS, *test.nodes], rows, arrows, states)
+    begin_ns = max(0, end_ns - _REPETITION_PERIOD_NS)
+    repetitions = find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
+    return Diagram([CLIENTS, *test.nodes], rows, arrows, states, repetitions, (begin_ns / 1e9, end_ns / 1e9))
+
+
+def _to_ns(time_s: float) -> int:
+    return round(time_s * 1e9)
+
+
+def _find_end_ns(results: SavedResults, check: str, liveness: LivenessViolation | None) -> int:
+    """Return the time of the violation. One without a time lasts to the end of the run, or of its lasting faults."""
+    if (time_s := failure_timeline.violation_s(results, check)) is not None:
+        return _to_ns(time_s)
+    ends_s = {row.fault: row.end for row in results.fault_rows if liveness and row.fault in liveness.lasting}
+    return min((_to_ns(end_s) - 1 for end_s in ends_s.values() if end_s is not None), default=MAX_INTEGER)
+
+
+def _record(test: Test, digest: str | None, times_ns: Iterable[int]) -> Recording:
+    recordings = []
+
+    def watch(environment: Environment) -> AbstractContextManager[None]:
+        assert isinstance(environment, SimEnvironment), "only simulated runs can be recorded"
+        recordings.append(environment.record(times_ns))
+        return nullcontext()
+
+    with tempfile.TemporaryDirectory() as scratch:
+        if run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch).digest != digest:
+            raise EnvironmentFailure("the run took another course when it was simulated again")
+    return recordings[0]
+
+
+def _mark_faults(run: Path, results: SavedResults) -> Iterator[Marker]:
+    for entry, _ in failure_timeline.build_fault_entries(run, results):
+        yield Marker(_to_ns(entry.time_s), Row(entry.time_s, "fault" if entry.kind == "fault" else "heal", entry.text))
+
+
+def _mark_operations(results: SavedResults, check: str) -> Iterator[Marker]:
+    """Yield the call and the return of each operation of the counterexample."""
+    for number, call in enumerate(failure_timeline.list_counterexample_calls(results, check)):
+        for time_ns, event in ((call.call_time, "call"), (call.return_time, "return")):
+            if time_ns is not None:
+                row = Row(time_ns / 1e9, "operation", f"{event} of {short(call.text)}", CLIENTS)
+                yield Marker(int(time_ns), row, operation=number)
