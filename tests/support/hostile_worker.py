@@ -184,6 +184,10 @@ def main() -> None:
     engine.why_unavailable = lambda: "there is no engine here"
     SshConnection.connect = unreachable  # type: ignore[method-assign]
     template, root = (Path(word).resolve() for word in sys.argv[1:3])
+    # With a time limit, `check` forks. Each child would import the checkers anew, which takes longer than the check.
+    with tempfile.TemporaryDirectory() as directory, captured(Path(directory)):
+        cli.call(["check", str(template / "store" / "run" / "1")])
+    gc.freeze()
     answers = os.fdopen(os.dup(1), "w")
     sys.addaudithook(WATCH)
     for line in sys.stdin:
