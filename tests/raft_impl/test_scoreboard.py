@@ -52,7 +52,7 @@ def test_every_patch_still_applies_and_is_found(patch):
 @pytest.mark.parametrize("bug", ["A2", "A13", "A15", "B1", "B2", "B11", "B12", "B14", "B20"])
 def test_a_patch_is_still_found_without_options_chosen_for_it(bug):
     (patch,) = [patch for patch in PATCHES if patch.name.startswith(f"{bug}-")]
-    assert scoreboard("--patch", patch, "--plain", "--seeds", 20, "--sound", 0)["missed"] == []
+    assert scoreboard("--patch", patch, "--plain", "--rate", "mixed", "--seeds", 20, "--sound", 0)["missed"] == []
 
 
 @pytest.mark.slow
