@@ -19,14 +19,16 @@ if TYPE_CHECKING:
 
 SCRIPT = ROOT / "scripts" / "system-packages"
 ALLOW_SERVICES = "printf '#!/bin/sh\\nexit 0\\n' >/usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d"
-HAVE_THE_REST = "for name in chromium debootstrap ip iptables; do ln -s /bin/true /usr/local/bin/$name; done"
-"""A browser alone takes minutes to install."""
+NO_SERVERS = "chromium debootstrap ip iptables gcc aarch64-linux-gnu-gcc"
+HAVE_THE_REST = f"for name in {NO_SERVERS}; do ln -s /bin/true /usr/local/bin/$name; done"
+"""A browser and the compilers take minutes to install."""
 START = "service ssh start; cat /proc/[0-9]*/comm"
 ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres|mariadb|rsync)')"
 
 
 @pytest.mark.docker
 @pytest.mark.slow
+@pytest.mark.waits
 def test_servers_that_tests_need_never_start_by_themselves() -> None:
     """Even if the machine's policy lets packages start their services, or if it is told to start that of ssh."""
     image = asyncio.run(ensure_base_image(DockerEngine(), print, None))
