@@ -15,6 +15,7 @@ import socket
 import tempfile
 from collections.abc import Generator
 from functools import cache
+from itertools import islice
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -81,9 +82,25 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     # Images take a minute or more to build. Build them while the other processes run tests that need none. Then come
     # those tests that mostly wait: as the last ones they would leave the processors idle.
     needs_image = next((item for item in items if item.get_closest_marker("docker") is not None), None)
-    items.sort(key=lambda item: (item is not needs_image, item.get_closest_marker("waits") is None))
+    early = [item for item in items if item is needs_image or item.get_closest_marker("waits") is not None]
+    early.sort(key=lambda item: item is not needs_image)
+    items[:] = _start_with(early, items, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
     for item in filter(_belongs_inside, items):
         item.add_marker(pytest.mark.timeout(0), append=False)  # the session inside has the same timeout
+
+
+def _start_with(early: list[pytest.Item], items: list[pytest.Item], workers: int) -> list[pytest.Item]:
+    """Return the items in an order in which the early ones are dealt out to the workers, and come first for each.
+
+    `--dist worksteal` gives each worker an equal slice of the list, which it runs from the front.
+    """
+    rest = (item for item in items if item not in early)
+    ordered: list[pytest.Item] = []
+    for worker in range(workers):
+        size = (len(items) - len(ordered)) // (workers - worker)
+        first = early[worker::workers]
+        ordered += [*first, *islice(rest, max(0, size - len(first)))]
+    return ordered
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

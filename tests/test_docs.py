@@ -199,6 +199,7 @@ _NOT_HERE = re.compile(r"make (demo|test|setup)|--env (attach|auto|docker|ssh)|p
 
 
 @pytest.mark.slow
+@pytest.mark.waits
 def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
     """By a shell that knows of splitbrain what the README has told it, and in one directory."""
     environment = Path(sys.prefix)

@@ -85,6 +85,7 @@ def test_libfaketime_refuses_a_go_program_with_the_reason(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.docker
+@pytest.mark.waits
 @pytest.mark.parametrize("system", DATABASES)
 def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
     """Faults that overlap can keep a database down for most of a short run. Only then does another seed get a turn."""
