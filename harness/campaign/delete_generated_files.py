@@ -19,11 +19,13 @@ from pathlib import Path
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
+from splitbrain.harness.report.diagram.diagram_file import DIAGRAM
 from splitbrain.harness.run.node_file_listing import list_node_files
+from splitbrain.harness.scenario_file import SCENARIO
 from splitbrain.harness.shrink import summary as shrink
 from splitbrain.harness.stored_runs.saved_run import read_json, read_results, read_test
 
-_OUTPUT, _TIMELINE, _DIAGRAM, _LOCK = "output.txt", "timeline.txt", "diagram.json", "lock"
+_OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
 _CAMPAIGN_FILES = (
     *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md"),
@@ -83,10 +85,10 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
     names = [store.PAGE, "report.png", "report.svg", store.INTERRUPTED]
     if store.DEFINITION in present:  # written before the following files, and deleted after them
         names.append(store.HISTORY)
-        if read_test(run).environment != "sim":
+        if not (is_simulated := read_test(run).environment == "sim"):
             names += [store.STATUS_LOG, store.NODE_FILES]
         if _is_shrunk(run):
-            names += [_TIMELINE, _DIAGRAM, shrink.SUMMARY]
+            names += [_TIMELINE, DIAGRAM if is_simulated else SCENARIO, shrink.SUMMARY]
         if _may_have_artefact(run, present):
             names.append(store.ARTEFACT)
         names += [store.REPORT, store.RESULTS]

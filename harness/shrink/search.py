@@ -123,7 +123,7 @@ class Search:
         if best.caveat:
             yield f"correct nodes may not pass this test: {best.caveat}"
         if any(FAULTS[window.fault].is_triggered for window in best.test.schedule or ()):
-            yield "triggered faults now occur at fixed times; the trace events that they name are the original triggers"
+            yield "triggered faults now occur at fixed times, and no longer wait for their trace events"
         if best.test.tuning != (recorded := self._original.test.tuning):
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
