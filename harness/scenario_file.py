@@ -18,9 +18,6 @@ from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS, user_code
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import BadRecord
 
-SCENARIO = "scenario.toml"
-"""The name of the scenario file in the directory of a run that was shrunk on real nodes."""
-
 _STEPS = "steps"
 _MAX_BYTES = 1 << 20
 

@@ -29,6 +29,10 @@ REPORT = "report.txt"
 PAGE = "report.html"
 """The names of the files of a run."""
 
+DIAGRAM = "diagram.json"
+SCENARIO = "scenario.toml"
+"""The additional file of a run that was shrunk in the simulator, and of one that was shrunk on real nodes."""
+
 INTERRUPTED = "interrupted"
 """The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 

@@ -19,9 +19,7 @@ from pathlib import Path
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
-from splitbrain.harness.report.diagram.diagram_file import DIAGRAM
 from splitbrain.harness.run.node_file_listing import list_node_files
-from splitbrain.harness.scenario_file import SCENARIO
 from splitbrain.harness.shrink import summary as shrink
 from splitbrain.harness.stored_runs.saved_run import read_json, read_results, read_test
 
@@ -88,7 +86,7 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
         if not (is_simulated := read_test(run).environment == "sim"):
             names += [store.STATUS_LOG, store.NODE_FILES]
         if _is_shrunk(run):
-            names += [_TIMELINE, DIAGRAM if is_simulated else SCENARIO, shrink.SUMMARY]
+            names += [_TIMELINE, store.DIAGRAM if is_simulated else store.SCENARIO, shrink.SUMMARY]
         if _may_have_artefact(run, present):
             names.append(store.ARTEFACT)
         names += [store.REPORT, store.RESULTS]

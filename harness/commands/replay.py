@@ -224,8 +224,10 @@ class Replay:
 
     def format_other_failures(self) -> str:
         """Return the end of a summary: the first failure of each check, except the one that the summary names."""
+        if self.has_diverged:
+            return ""
         recorded, counts = self.artefact.failure, Counter[Signature]()
-        names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment) and not self.has_diverged
+        names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment)
         for results in self.outcomes:
             named = (recorded and find_recurrence(recorded, results)) or (names_any and first_signature(results))
             counts.update(

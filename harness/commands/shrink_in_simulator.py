@@ -18,7 +18,6 @@ from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.diagram.build import build_diagram
-from splitbrain.harness.report.diagram.diagram_file import DIAGRAM
 from splitbrain.harness.report.shrink_text import render_shrink_summary
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.failure_timeline import find_earlier_violations, timeline
@@ -27,7 +26,7 @@ from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.summary import SUMMARY, Summary
 from splitbrain.harness.shrink.worker_pool import WorkerPool
-from splitbrain.harness.store import PAGE, RunDirectory, replace_file, save
+from splitbrain.harness.store import DIAGRAM, PAGE, RunDirectory, replace_file, save
 from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results
 from splitbrain.harness.test import Test
 

@@ -19,7 +19,7 @@ from splitbrain.harness.replay_command_line import replay_command, scenario_comm
 from splitbrain.harness.report.shrink_text import describe_measurement, render_shrink_summary
 from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.scenario_file import SCENARIO, format_scenario
+from splitbrain.harness.scenario_file import format_scenario
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
@@ -33,7 +33,7 @@ from splitbrain.harness.shrink.real_nodes.search import Search
 from splitbrain.harness.shrink.real_nodes.suspects import list_candidates
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.summary import SUMMARY, Size, Summary
-from splitbrain.harness.store import PAGE, RunDirectory, replace_file, save
+from splitbrain.harness.store import PAGE, SCENARIO, RunDirectory, replace_file, save
 from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.test import Test
 

@@ -10,9 +10,9 @@ import msgspec
 from msgspec import Meta
 
 from splitbrain.harness import untrusted_files
+from splitbrain.harness.store import DIAGRAM
 from splitbrain.harness.untrusted_files import Count, Seconds
 
-DIAGRAM = "diagram.json"
 MAX_ROWS = 700
 MAX_TEXT_LENGTH = 1000
 _MAX_FILE_BYTES = 4 << 20

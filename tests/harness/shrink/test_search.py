@@ -117,7 +117,7 @@ def test_an_interruption_keeps_the_best_so_far(failed, monkeypatch):
         ({}, ["--check", "stats"], "no check named stats failed"),
         ({}, ["--pytest", "artefact.json"], "name a new file"),
         ({}, ["--store", "artefact.json"], "writable directory"),
-        ({"system": "etcd"}, [], "cannot run etcd"),
+        ({"system": "etcd"}, [], "etcd is shrunk on fresh clusters"),
         ({"workload": "theirs.py"}, [], "if you trust that"),
         ({"concurrency": 0}, [], "--concurrency"),
     ],
