@@ -65,7 +65,7 @@ def shrink_to_scenario(
             search.run()
             if search.best is not None:
                 say("measuring the result on fresh clusters")
-                for results in run_measurements(search.best, test, search, clusters, began_s + wall_s):
+                for results in run_measurements(search.best, test, search, clusters):
                     measured.append(results)
         except KeyboardInterrupt:
             is_interrupted = True

@@ -273,6 +273,9 @@ class TimeLimit(Struct, frozen=True):
         return TimeLimit(self.seconds, self.generator.update(context, event), self.end_ns)
 
 
+_UNTIL_POLL_NS = 250_000_000
+
+
 class Until(Struct, frozen=True):
     """Runs the generator until `is_over()`, which must then stay true. Unlike other generators, this is not a value."""
 
@@ -281,7 +284,12 @@ class Until(Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         step = None if self.is_over() else self.generator.next(context)
-        return None if step is None else (step[0], Until(self.is_over, step[1]))
+        if step is None:
+            return None
+        answer, generator = step
+        if isinstance(answer, Later):
+            answer = Later(min(answer.time_ns, context.time_ns + _UNTIL_POLL_NS))
+        return answer, Until(self.is_over, generator)
 
     def update(self, context: Context, event: Event) -> Generator:
         return Until(self.is_over, self.generator.update(context, event))

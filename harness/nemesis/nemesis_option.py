@@ -83,14 +83,19 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     specs = [spec for spec in specs if spec.named or spec.name not in named]
     names = [spec.name for spec in specs]
     problems += [f"--nemesis {name}: duplicate fault" for name in dict.fromkeys(names) if names.count(name) > 1]
-    lasting = [spec.name for spec in specs if spec.lasting and fault_type(spec.name).takes_minority]
-    if len(lasting) > 1:  # each may take a minority, and together these may be a majority
-        problems.append(f"--nemesis: only one of {', '.join(lasting)} can be {_LASTING}")
+    if lasting_problem := find_lasting_problem(specs):
+        problems.append(f"--nemesis: {lasting_problem}")
     if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
         problems.append(f"if a pattern contains a comma or a colon, write {ON}=/PATTERN/")
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)
+
+
+def find_lasting_problem(specs: Sequence[NemesisSpec]) -> str | None:
+    """Return an error message if several lasting faults each take a minority, which together may be a majority."""
+    lasting = [spec.name for spec in specs if spec.lasting and fault_type(spec.name).takes_minority]
+    return f"only one of {', '.join(lasting)} can be {_LASTING}" if len(lasting) > 1 else None
 
 
 def _split(text: str, separator: str) -> list[str]:

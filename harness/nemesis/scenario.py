@@ -23,7 +23,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON, Fault
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, parse_nemesis
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, find_lasting_problem, parse_nemesis
 from splitbrain.harness.nemesis.parameter_units import format_number, time_ms
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 
@@ -179,6 +179,8 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
         and any(spec.name == step.spec.name for spec in list_specs(earlier))
     ):
         raise ValueError(f"{step.spec.name} cannot be lasting, because an earlier step starts it too")
+    if _is_lasting(step) and (problem := find_lasting_problem(list_specs([*earlier, step]))):
+        raise ValueError(problem)
     roles = step.roles if isinstance(step, Start | WaitForLog) else ()
     if PREVIOUS in roles and not any(isinstance(other, Start) for other in earlier):
         raise ValueError(f"`{PREVIOUS}` means the nodes of the last `start` step, but there is none")

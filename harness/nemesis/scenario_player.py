@@ -7,7 +7,7 @@ from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Node
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.fault import NODES
+from splitbrain.harness.nemesis.fault import NODES, ON
 from splitbrain.harness.nemesis.log_watcher import LogWatcher
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
 from splitbrain.harness.nemesis.record import Begun, Continued, Skipped
@@ -106,6 +106,8 @@ class ScenarioPlayer:
         name, request = fault.fault.name, dict[str, object](random_request(fault, self._random))
         if roles:
             request |= {str(fault.fault.aim()): "one", **fault.given, NODES: self._find_nodes(roles)}
+        if trigger is not None:
+            request[ON] = trigger.kind  # so that the recorded schedule says which line the fault followed
         deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
         while isinstance(outcome := (await self._nemesis.start(name, request, trigger=trigger)).value, Skipped):
             if not await self._pause_before(deadline_ns):

@@ -29,10 +29,15 @@ _SIMULATED_BUDGET = Budget(steps=1_000_000)
 
 _SHORT_EVENTS = 2000
 _MIN_GROWTH = 1.1
-"""A longer history of one key is checked again only when it has grown by this factor, to keep the total cost linear."""
+"""A longer history is checked again only when it has grown by this factor, to keep the total cost linear."""
 
 _TRACE_GROWTH = 1.5
 """The same for the length of a run whose traces are checked, which is always done from their beginning."""
+
+
+def is_due_for_check(length: int, checked_length: int, short_length: int) -> bool:
+    """Return whether a growing history is short, or has grown enough since it was last checked."""
+    return length <= short_length or length >= _MIN_GROWTH * checked_length
 
 
 class ViolationWatch:
@@ -107,7 +112,7 @@ class ViolationWatch:
         """Return whether the history of one of these keys is invalid, however it continues."""
         for key in changed_keys if self._workload.is_prefix_closed else ():
             events = self._events_by_key[key]
-            if len(events) <= _SHORT_EVENTS or len(events) >= _MIN_GROWTH * self._checked_lengths.get(key, 0):
+            if is_due_for_check(len(events), self._checked_lengths.get(key, 0), _SHORT_EVENTS):
                 self._checked_lengths[key] = len(events)
                 if self._is_invalid(events):
                     return True

@@ -25,7 +25,7 @@ _POLL_S = 0.05
 _READY_TIMEOUT_S = 10.0
 """How long a round waits for a leader, and then for the first answer to a client."""
 
-MAX_EXTRA_ROUNDS = 3
+MAX_INCOMPLETE_ROUNDS = 3
 """How many rounds a run tries, even after its time limit, while none has carried out every step."""
 
 
@@ -43,7 +43,7 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def needs_another_round(rounds: Sequence[Round], time_limit_s: float) -> bool:
     """Return whether there is time for another round, or one is needed because the scenario was not played yet."""
-    is_unplayed = len(rounds) < MAX_EXTRA_ROUNDS and all(played.problem for played in rounds)
+    is_unplayed = len(rounds) < MAX_INCOMPLETE_ROUNDS and all(played.problem for played in rounds)
     return is_unplayed or measure_rounds(rounds) < time_limit_s
 
 

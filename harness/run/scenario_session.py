@@ -16,15 +16,20 @@ from splitbrain.harness.nemesis.scenario import WaitForLog, list_specs
 from splitbrain.harness.nemesis.scenario_player import ScenarioPlayer
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.run.fail_fast import is_due_for_check
 from splitbrain.harness.run.interpreter_loop import Driver
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.rounds import RoundPlayer, needs_another_round
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 
+_SHORT_HISTORY_EVENTS = 20_000
+
 
 class ScenarioSession(Session):
     """Each round has all phases from the main phase to the custom checks, except the closing faults."""
+
+    _checked_length = 0
 
     async def _test_cluster(
         self, cluster: Cluster, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
@@ -39,7 +44,7 @@ class ScenarioSession(Session):
                 findings.main_phase_ends_ns = [*findings.main_phase_ends_ns, environment.now_ns()]
                 limit_s = await self._recover(cluster, driver, injector, faults)
                 findings.rounds = [*findings.rounds, msgspec.structs.replace(played, end=environment.now_ns() / 1e9)]
-                await self._run_custom_checks()
+                await self._run_custom_checks_again()
                 if not self._has_recovered or self._has_ended_early() or await self._is_invalid_so_far():
                     return
                 if not (self._workload.is_repeatable and needs_another_round(findings.rounds, self.test.time_limit_s)):
@@ -49,6 +54,15 @@ class ScenarioSession(Session):
             self._first_event = 0
             await self._run_final_phase(cluster, driver, limit_s)
 
+    async def _run_custom_checks_again(self) -> None:
+        """Run the adapter's checks. One that had no verdict in an earlier round is not valid because of a later one."""
+        earlier = self.findings.custom_checks if len(self.findings.rounds) > 1 else {}
+        await self._run_custom_checks()
+        self.findings.custom_checks = {
+            name: earlier.get(name, check) if check.verdict is Verdict.VALID else check
+            for name, check in self.findings.custom_checks.items()
+        }
+
     def _begin_next_round(self) -> None:
         """Choose keys that no earlier round has used."""
         events = self.recorder.events(self._first_event)
@@ -57,7 +71,15 @@ class ScenarioSession(Session):
         self._first_event += len(events)
 
     async def _is_invalid_so_far(self) -> bool:
-        """Return whether the run would be invalid if it ended now, between two rounds."""
+        """Return whether the run would be invalid if it ended now, between two rounds.
+
+        A long history is checked again only when it has grown enough, or the rounds would mostly wait for the checks.
+        """
+        if any(check.verdict is Verdict.INVALID for check in self.findings.custom_checks.values()):
+            return True
+        if not is_due_for_check(length := len(self.recorder.peek()), self._checked_length, _SHORT_HISTORY_EVENTS):
+            return False
+        self._checked_length = length
         if self.system.fatal_log_patterns or self.system.has_raft_traces:
             await self._fetch_logs()
         await self._collect_exits()

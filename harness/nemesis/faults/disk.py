@@ -234,7 +234,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             setting = replace(setting, posix=True)
         # A fault on a disk that receives no writes could not be proved.
         nodes = choose_nodes(self.target, self._exclude_idle_disks(view.only_with_leader), random)
-        if self.kind in _STOPS_NODES:
+        if self.kind in _STOPS_NODES and not view.named:
             # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
             nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
         return FaultyDisks(nodes, self.kind, setting)

@@ -58,4 +58,5 @@ class UpgradeFault(NodeFault, frozen=True, kw_only=True):
             raise NoTargetLeftError("all nodes have been upgraded")
         if silent := [node for node in upgraded if node not in view.now.statuses]:
             raise NoTargetError(f"upgraded, but not ready: {', '.join(silent)}")
-        return Upgraded(choose_nodes(self.target, view.without(upgraded), random)[:1])
+        nodes = choose_nodes(self.target, view.without(upgraded), random)
+        return Upgraded(nodes if view.named else nodes[:1])

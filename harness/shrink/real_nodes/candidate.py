@@ -58,6 +58,11 @@ class PlannedFault(Struct, frozen=True):
         return self.item.partition(":")[0]
 
     @property
+    def is_one_link(self) -> bool:
+        """Whether the fault cuts the link between its two nodes, and so needs both."""
+        return self.item == "partition:one-link"
+
+    @property
     def is_lasting(self) -> bool:
         return self.item.endswith(":lasting")
 
@@ -145,7 +150,7 @@ class Candidate(Struct, frozen=True):
             return None
         if count < SMALL_CLUSTER and any(fault.is_lasting for fault in self.faults):
             return None
-        faults = tuple(replace(fault, ranks=_scale_ranks(fault.ranks, self.nodes, count)) for fault in self.faults)
+        faults = tuple(replace(fault, ranks=_scale_ranks(fault, self.nodes, count)) for fault in self.faults)
         return replace(self, nodes=count, clients=math.ceil(self.clients / self.nodes) * count, faults=faults)
 
     def with_duration(self, seconds: float) -> Candidate:
@@ -175,7 +180,7 @@ class Candidate(Struct, frozen=True):
         if self.quiet_s > _NO_FAULT_S:
             yield replace(self, quiet_s=max(_SHORTER * self.quiet_s, _NO_FAULT_S))
         for index, fault in enumerate(self.faults):
-            if len(fault.ranks) > 1 and not fault.item.endswith(":one-link"):
+            if len(fault.ranks) > 1 and not fault.is_one_link:
                 narrowed = replace(fault, ranks=fault.ranks[:1])
                 yield replace(self, faults=(*self.faults[:index], narrowed, *self.faults[index + 1 :]))
         # Every node keeps the same kinds of clients, or the failure would depend on which node is the leader.
@@ -183,10 +188,12 @@ class Candidate(Struct, frozen=True):
             yield replace(self, clients=clients)
 
 
-def _scale_ranks(ranks: tuple[int, ...], old_count: int, count: int) -> tuple[int, ...]:
+def _scale_ranks(fault: PlannedFault, old_count: int, count: int) -> tuple[int, ...]:
     """Return the ranks in a cluster of `count` nodes. The leader stays the leader, and followers stay followers."""
-    folded = dict.fromkeys(1 + (rank - 1) % (count - 1) if rank and count > 1 else 0 for rank in ranks)
-    return tuple(sorted(list(folded)[: max(1, round(len(ranks) * count / old_count))]))
+    if fault.is_one_link and fault.ranks:
+        return (0, 1) if 0 in fault.ranks or count == 2 else (1, 2)
+    folded = dict.fromkeys(1 + (rank - 1) % (count - 1) if rank and count > 1 else 0 for rank in fault.ranks)
+    return tuple(sorted(list(folded)[: max(1, round(len(fault.ranks) * count / old_count))]))
 
 
 def _count(number: int, noun: str) -> str:

@@ -37,24 +37,29 @@ class FreshClusters:
         self._scratch = scratch
         self._deadline_s = deadline_s
         self._say = say
+        self._has_formed_any = False
 
     def attempt(self, candidate: Candidate, time_limit_s: float) -> Outcome:
-        """Run the candidate for the search. A smaller cluster may be impossible; the recorded one must form.
+        """Run the candidate for the search. A smaller cluster may be impossible, and any may fail to start by chance.
 
-        Raises `EnvironmentFailure` or `UsageError` if the recorded cluster cannot be started.
+        Raises `EnvironmentFailure` or `UsageError` if the recorded cluster cannot be started, and none has been yet.
         """
         began_s, is_smaller = time.monotonic(), candidate.nodes < len(self._test.nodes)
+        is_hopeless = not (is_smaller or self._has_formed_any)
         try:
             results = self.run(candidate, self._shorten_timeouts(self._test, is_smaller), time_limit_s)
         except UsageError as error:
-            if not is_smaller:
+            if is_hopeless:
                 raise
             self._say(f"{candidate}: not possible: {error}")
             return Outcome(False, 0.0, time.monotonic() - began_s, has_formed=False)
-        if results.began_ns is None and not is_smaller:
+        has_formed = results.began_ns is not None
+        if is_hopeless and not has_formed:
             raise EnvironmentFailure(results.reason)
+        self._has_formed_any |= has_formed
         has_failed, rounds_s = self._target.find_in(results) is not None, measure_rounds(results.rounds or ())
-        return Outcome(has_failed, rounds_s, time.monotonic() - began_s, results.began_ns is not None)
+        is_conclusive = results.verdict is not Verdict.UNKNOWN
+        return Outcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
 
     def run(self, candidate: Candidate, test: Test, time_limit_s: float) -> Results:
         """Run `test` with the candidate's scenario and a new seed, say what happened, and return the results."""
@@ -66,7 +71,9 @@ class FreshClusters:
         results = run_test(validate_test(test, runs_own_code=True), RunDirectory(self._scratch, path))
         self._say(f"{candidate}: {self._describe(results)}")
         if self._target.find_in(results) is None:
-            self.other_failures.update([str(first_signature(results))] if results.failed_checks else [])
+            other, was_hurried = first_signature(results), test.recovery_limit_s < self._test.recovery_limit_s
+            if other is not None and not (was_hurried and other.checker == "recovery"):
+                self.other_failures[str(other)] += 1
             shutil.rmtree(path, ignore_errors=True)
             return results
         if candidate in self.failed_runs:

@@ -13,6 +13,7 @@ from splitbrain.checkers.result import Counterexample, IsolationAnomaly
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.nemesis.scenario import list_specs
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.real_nodes.suspects import Recording, Span
@@ -32,6 +33,8 @@ def read_recording(test: Test, schedule: Schedule, run: Path | None, target: Tar
 
     Violations are searched for only if there is a `target`.
     """
+    if test.scenario:  # its last round is the one that failed
+        schedule = schedule[len(schedule) - min(len(schedule), len(list_specs(test.steps))) :]
     has_leader = SYSTEMS.find(test.system).has_leader
     results = read_results(run) if run else None
     events = read_events(run / HISTORY) if run and results else None

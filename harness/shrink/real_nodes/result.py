@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.result import Verdict
@@ -12,7 +11,7 @@ from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
-from splitbrain.harness.shrink.real_nodes.search import MAX_MEASUREMENTS, Search
+from splitbrain.harness.shrink.real_nodes.search import Search
 from splitbrain.harness.shrink.summary import Measurement
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
@@ -26,18 +25,15 @@ def choose_time_limit(search: Search) -> float:
     return max(MIN_TIME_LIMIT_S, 2 * search.time_limit_s)
 
 
-def run_measurements(
-    best: Candidate, test: Test, search: Search, clusters: FreshClusters, deadline_s: float
-) -> Iterator[Results]:
-    """Yield the results of the candidate on at least one fresh cluster, and on as many as fit before the deadline.
+def run_measurements(best: Candidate, test: Test, search: Search, clusters: FreshClusters) -> Iterator[Results]:
+    """Yield the results of the candidate on fresh clusters.
 
-    Their number is fixed in advance, since stopping on the basis of the results would distort the rate.
+    Their number is fixed in advance, even if they then take longer than expected. Failing runs are shorter than others,
+    so stopping at a deadline would distort the rate.
     """
-    count = min(MAX_MEASUREMENTS, int((deadline_s - time.monotonic()) / search.estimate_wall_s(best)))
-    for index in range(max(count, 1)):
-        if index and time.monotonic() >= deadline_s:
-            return
-        yield clusters.run(best, test, choose_time_limit(search))
+    time_limit_s = choose_time_limit(search)
+    for _ in range(search.count_measurements(best, time_limit_s)):
+        yield clusters.run(best, test, time_limit_s)
 
 
 def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measurement | None:
@@ -68,5 +64,8 @@ def list_notes(test: Test, search: Search, clusters: FreshClusters, is_interrupt
         scores = [score for candidate, score in search.scores.items() if not candidate.faults]
         failures, attempts = sum(score.failures for score in scores), sum(score.attempts for score in scores)
         notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
+    notes += [
+        f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)
+    ]
     others = clusters.other_failures.most_common(3)
     return [*notes, *(f"{count} of the attempts failed differently: {signature}" for signature, count in others)]

@@ -25,7 +25,7 @@ _SLOW_RECOVERY_S = 15.0
 """If the cluster takes this long to recover, a few more candidates are tried first, in case one fails sooner."""
 _MAX_ALTERNATIVES = 3
 
-MAX_MEASUREMENTS = 10
+_MAX_MEASUREMENTS = 10
 _MIN_MEASUREMENTS = 3
 
 
@@ -36,6 +36,7 @@ class Outcome(NamedTuple):
     rounds_s: float
     wall_s: float
     has_formed: bool = True
+    is_conclusive: bool = True
 
 
 Attempt = Callable[[Candidate, float], Outcome]
@@ -43,7 +44,7 @@ Attempt = Callable[[Candidate, float], Outcome]
 
 
 class Score(Struct):
-    """How often a candidate was tried, how often it failed, and what its failing attempts took in total."""
+    """How often a candidate reached a verdict, how often it failed, and what its failing attempts took in total."""
 
     attempts: int = 0
     failures: int = 0
@@ -65,12 +66,14 @@ class Search:
         self.time_limit_s = _ONE_ROUND_S
         self.is_finished = False
         """Whether every simpler candidate was tried."""
+        self.impossible_sizes: set[int] = set()
+        """The numbers of nodes with which the first cluster did not form."""
         self._candidates = candidates
         self._attempt = attempt
         self._budget_s = budget_s
         self._spent_s = 0.0
         self._overhead_s = 0.0
-        self._impossible_sizes: set[int] = set()
+        self._formed_sizes: set[int] = set()
 
     @property
     def best(self) -> Candidate | None:
@@ -83,6 +86,18 @@ class Search:
         """Return how long an attempt takes in which the candidate fails."""
         score = self.scores.get(candidate, Score())
         return score.failing_wall_s / score.failures if score.failures else candidate.seconds + self._overhead_s
+
+    def count_measurements(self, candidate: Candidate, time_limit_s: float) -> int:
+        """Return on how many clusters the candidate can be measured in the remaining time; at least one.
+
+        A cluster that passes takes the whole time limit. If the candidate is reliable, there is room for one such.
+        """
+        remaining_s, failing_s = self._budget_s - self._spent_s, self.estimate_wall_s(candidate)
+        passing_s = max(failing_s, time_limit_s + self._overhead_s)
+        if candidate != self.reliable:
+            return max(1, min(_MAX_MEASUREMENTS, int(remaining_s / passing_s)))
+        minimum = max(1, min(_MIN_MEASUREMENTS, int(remaining_s / failing_s)))
+        return max(minimum, min(_MAX_MEASUREMENTS, 1 + int((remaining_s - passing_s) / failing_s)))
 
     def run(self) -> None:
         """Find a reliable candidate and simplify it, until no edit is left or the time is up."""
@@ -146,17 +161,18 @@ class Search:
 
     def _try(self, candidate: Candidate) -> Outcome:
         """Run one attempt and count it. Raises `_OutOfTimeError`."""
-        if candidate.nodes in self._impossible_sizes:
+        if candidate.nodes in self.impossible_sizes:
             return Outcome(False, 0.0, 0.0, has_formed=False)
         if not self._can_afford(candidate):
             raise _OutOfTimeError
         outcome, score = self._attempt(candidate, self.time_limit_s), self.scores[candidate]
         self._spent_s += outcome.wall_s
         if not outcome.has_formed:
-            self._impossible_sizes.add(candidate.nodes)
+            self.impossible_sizes |= {candidate.nodes} - self._formed_sizes
             return outcome
+        self._formed_sizes.add(candidate.nodes)
         self._overhead_s = outcome.wall_s - outcome.rounds_s
-        score.attempts += 1
+        score.attempts += outcome.is_conclusive
         if outcome.has_failed:
             score.failures, score.failing_wall_s = score.failures + 1, score.failing_wall_s + outcome.wall_s
         return outcome
@@ -166,7 +182,7 @@ class Search:
         best, reserve_s = self.best, 0.0
         if best is not None:
             wall_s = self.estimate_wall_s(best)
-            reserve_s = max(min(MAX_MEASUREMENTS * wall_s, self._budget_s / 3), _MIN_MEASUREMENTS * wall_s)
+            reserve_s = max(min(_MAX_MEASUREMENTS * wall_s, self._budget_s / 3), _MIN_MEASUREMENTS * wall_s)
         needed_s = attempts * max(self.estimate_wall_s(candidate), self.time_limit_s + self._overhead_s)
         return not self._spent_s or self._spent_s + needed_s + min(reserve_s, self._budget_s / 2) <= self._budget_s
 

@@ -50,6 +50,7 @@ def test_each_kind_of_step_is_parsed():
         (["start kill on source"], "no earlier step waits"),
         (["start kill on follower3"], "unknown role follower3; choose from n1"),
         (["start kill:leader:lasting", "wait 1s"], "must come last"),
+        (["start kill:leader:lasting", "start pause:one:lasting"], "only one of kill, pause can be lasting"),
         (["start kill", "stop kill", "start kill:leader:lasting"], "cannot be lasting"),
         (["wait up to 1s for any to log /(/"], "the pattern is not a regular expression"),
         (["wait up to 1s for any to log /x/"], "simulated nodes write no logs"),

@@ -108,6 +108,20 @@ def test_a_lasting_fault_stays_while_the_keys_are_read():
     assert any(event.type == "ok" and kill.begin < event.time / 1e9 <= kill.end for event in run.events)
 
 
+def test_a_round_ends_with_its_steps_however_low_the_rate():
+    run = play(["wait 1s"], rate=0.01)
+    assert run.events[-1].time / 1e9 < run.results.rounds[0].begin + 2
+
+
+@pytest.mark.slow
+def test_a_later_round_does_not_make_up_for_a_custom_check_without_a_verdict(tmp_path):
+    check = "calls = []\nclass Once(Check):\n    check = lambda *inputs: calls.append(True) or calls[1]"
+    (tmp_path / "s.toml").write_text('env = "local"\nnodes = 1\ntime_limit = 4\nsteps = ["wait 200ms"]')
+    adapter = write_adapter(tmp_path, "checks = [Once]", check)
+    results = call_json(tmp_path, "run", "--scenario", "s.toml", "--system", adapter)
+    assert (results["verdict"], "IndexError" in results["reason"]) == ("unknown", True)
+
+
 def test_a_failing_scenario_is_replayed_exactly_and_shrunk(tmp_path, capsys):
     run = run_case(define_case(seed=1, nodes=3, rate=30, mutant="Q1", scenario=CUT_LEADER), tmp_path)
     assert call(["replay", str(run.directory), "--store", str(tmp_path)]) == 1

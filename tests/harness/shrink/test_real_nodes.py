@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from itertools import count
 from pathlib import Path
 from random import Random
 
@@ -18,6 +19,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.run.replay_artefact import build_artefact
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
+from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import Outcome, Search
 from splitbrain.harness.shrink.real_nodes.suspects import Recording, list_candidates
 from splitbrain.harness.store import save
@@ -93,6 +95,20 @@ def test_a_smaller_cluster_keeps_minorities_and_majorities(ranks, expected):
     assert starts(candidate.with_nodes(3)) == [f"pause on {expected}"]
 
 
+def test_a_cut_link_keeps_both_its_ends():
+    candidate = Candidate(5, 10, 200, True, (PlannedFault("partition:one-link", 0, 1, (0, 3)),))
+    assert starts(candidate.with_nodes(3)) == ["partition:one-link on leader, follower1"]
+
+
+def test_of_a_scenario_only_the_last_round_is_shrunk():
+    run = simulate(seed=1, nodes=3, rate=10, time_limit=4, scenario=["start pause:one", "start kill:leader:lasting"])
+    assert len(run.schedule) > 2
+    assert [fault.name for fault in list_candidates(read_recording(run.test, run.schedule, None))[-1].faults] == [
+        "pause",
+        "kill",
+    ]
+
+
 @pytest.fixture(scope="module")
 def all_faults():
     """A run with every kind of fault that a scenario can have."""
@@ -157,6 +173,18 @@ def test_a_fault_is_not_shortened_to_the_edge_of_failing():
 def test_the_recorded_cluster_is_used_if_a_small_one_does_not_fail(cannot_form):
     search, _ = search_for(lambda one: "kill" in names(one) and one.nodes == 5, min_nodes=5 if cannot_form else 1)
     assert (search.reliable.nodes, names(search.reliable)) == (5, {"kill"})
+
+
+def test_a_cluster_that_fails_to_start_by_chance_does_not_rule_out_its_size():
+    numbers = count()
+
+    def attempt(candidate, time_limit_s):
+        has_formed = next(numbers) != 1
+        return Outcome(has_formed and "kill" in names(candidate) and candidate.nodes >= 3, 1, 2, has_formed)
+
+    search = Search(list_candidates(RECORDING), attempt, 600)
+    search.run()
+    assert (search.reliable.nodes, search.impossible_sizes) == (3, set())
 
 
 def test_a_failure_under_load_is_amplified():
