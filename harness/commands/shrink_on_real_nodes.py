@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import tempfile
 import time
@@ -73,7 +74,7 @@ def shrink_to_scenario(
             recorded_signature=target.signature,
             before=failure.size,
             ended="interrupted" if is_interrupted else "done" if search.is_finished else "budget",
-            notes=list_notes(test, search, clusters, is_interrupted),
+            notes=list_notes(test, search, clusters),
             runs=clusters.count,
             cpu_s=round(time.process_time() - began_cpu_s, 2),
             original=str(original),
@@ -94,7 +95,7 @@ def _copy_run(source: Path, destination: Path) -> None:
 
     def copy_if_regular(file: str, to: str) -> None:
         if Path(file).is_file():
-            shutil.copy(file, to)
+            shutil.copy2(file, to)
 
     try:
         shutil.copytree(source, destination, symlinks=True, copy_function=copy_if_regular, dirs_exist_ok=True)
@@ -109,7 +110,9 @@ def _save(
     signature, command = target.find_in(results), replay_command(str(run.path), shrunk)
     assert signature is not None
     results = replace(results, command=command)
+    ended_s = run.results.stat().st_mtime
     save(run.results, results)
+    os.utime(run.results, (ended_s, ended_s))  # listings take the length of a run from the times of its files
     summary = replace(
         summary,
         signature=signature,
@@ -139,7 +142,10 @@ def print_scenario_summary(summary: Summary, shrunk: Test | None, terminal: Term
         terminal.document(summary)
         return
     terminal.lines(render_shrink_summary(summary))
-    cost = f"{summary.runs} clusters, {summary.wall_s:.0f} s"
+    cost = f"{summary.wall_s:.0f} s, {summary.runs} run{'s' * (summary.runs != 1)}"
+    if summary.run is None and summary.ended == "interrupted":
+        terminal.verdict(Verdict.UNKNOWN, "unknown: interrupted before the failure was found again")
+        return
     if summary.run is None or shrunk is None:
         hint = "it is fixed, or too rare to shrink in this time; try a larger --wall, or `splitbrain replay --times 10`"
         terminal.verdict(Verdict.UNKNOWN, f"unknown: the failure was not found again in {cost}: {hint}")

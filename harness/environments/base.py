@@ -231,8 +231,11 @@ class CustomFaultActions(Protocol):
     def find_unfinished_stop(self, name: str) -> str | None:
         """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
 
+    def reopen(self) -> None:
+        """Let faults start again after `finish`, for another round of a scenario."""
+
     async def finish(self, limit_s: float) -> Mapping[str, str]:
-        """Stop all faults for good, retrying for up to `limit_s`. Return the error of each that remains."""
+        """Stop all faults and refuse new ones, retrying for up to `limit_s`. Return the error of each that remains."""
 
 
 class FaultActions(Runtime):

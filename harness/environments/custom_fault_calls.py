@@ -80,6 +80,9 @@ class CustomFaultCalls:
             await self._environment.sleep(_POLL_S)
         return {name: str(pending.error) for (name, _), pending in self._pending.items()}
 
+    def reopen(self) -> None:
+        self._deadline_ns = None
+
     @property
     def is_any_active(self) -> bool:
         return bool(self._pending)

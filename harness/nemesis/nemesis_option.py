@@ -84,7 +84,7 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     names = [spec.name for spec in specs]
     problems += [f"--nemesis {name}: duplicate fault" for name in dict.fromkeys(names) if names.count(name) > 1]
     if lasting_problem := find_lasting_problem(specs):
-        problems.append(f"--nemesis: {lasting_problem}")
+        problems.append(f"--nemesis {text}: {lasting_problem}")
     if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
         problems.append(f"if a pattern contains a comma or a colon, write {ON}=/PATTERN/")
     if problems:

@@ -160,6 +160,12 @@ def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Sta
         raise ValueError("a lasting fault chooses its own targets; write it like kill:leader:lasting")
     if roles and (target := fault.find_target(spec.given)) not in (None, *fault.shapes_for_nodes):
         raise ValueError(f"both `{target}` and `on` choose the nodes; leave out one of them")
+    if (
+        spec.given.get("shape") == "one-link"
+        and len(set(roles)) == 1
+        and roles[0] not in (ALL_NODES, FOLLOWERS, PREVIOUS)
+    ):
+        raise ValueError("a link has two ends; write it like `on leader, follower1`")
     if ANY_NODE in roles:
         raise ValueError(f"`{ANY_NODE}` is only for waiting; to hit a random node, write `start {spec.name}:one`")
     return Start(spec, roles)

@@ -16,7 +16,14 @@ from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment, load_assignment, load_row
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, FINISHED_OUTCOMES, Outcome, Row
-from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results, read_results, read_test
+from splitbrain.harness.stored_runs.saved_run import (
+    SavedResults,
+    SavedTest,
+    convert_or_none,
+    load_results,
+    read_results,
+    read_test,
+)
 from splitbrain.harness.stored_runs.single_run_facts import Facts, read_facts
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
 
@@ -175,7 +182,7 @@ def _read_standalone_row(store: Path, run: Path) -> Row | None:
     facts = read_facts(run)
     cell_and_seed = parse_run_command(facts.results.command) if facts is not None else None
     test = read_test(run)
-    cell, seed = cell_and_seed or (Cell(env=test.environment, mutant=test.mutant), test.seed)
+    cell, seed = cell_and_seed or (_build_cell(test), test.seed)
     assignment = Assignment(
         campaign="", job="", cell=cell, seed=seed or 0, attempt=1, began=began, version=test.version
     )
@@ -196,6 +203,15 @@ def _read_standalone_row(store: Path, run: Path) -> Row | None:
         except BadRecord as error:
             row = _mark_unknown(row, f"{RESULTS}: {error.reason}")
     return msgspec.structs.replace(row, campaign=None, job=None, seed=seed)
+
+
+def _build_cell(test: SavedTest) -> Cell:
+    """Return the cell of a run whose options no command line gives, such as a replay or a scenario."""
+    cell = Cell(env=test.environment, mutant=test.mutant)
+    if test.system in ("", cell.system):
+        return cell
+    options = {"system": test.system, "workload": test.workload, "tuning": test.tuning, "nodes": test.node_count}
+    return convert_or_none({"env": test.environment, **options}, Cell) or cell
 
 
 def _build_unfinished_row(store: Path, run: Path, assignment: Assignment) -> Row:

@@ -81,11 +81,12 @@ class Candidate(Struct, frozen=True):
     def __str__(self) -> str:
         faults = "; ".join(self._describe(fault) for fault in self.faults)
         load = f"{_count(self.nodes, 'node')}, {_count(self.clients, 'client')}, {self.rate:g} operations per second"
-        return f"{faults if len(self.faults) in (1, 2) else _count(len(self.faults), 'fault')} ({load})"
+        faults = faults if len(self.faults) in (1, 2) else _count(len(self.faults), "fault")
+        return f"{faults}{'' if self.faults else f' for {self.quiet_s:g} s'} ({load})"
 
     def _describe(self, fault: PlannedFault) -> str:
         duration = "" if fault.is_lasting else f" for {fault.end_s - fault.begin_s:.2g} s"
-        return f"{self._format_fault(fault)}{duration}"
+        return f"{self._format_fault(fault)}{duration}{f' after /{fault.pattern}/' if fault.pattern else ''}"
 
     @property
     def seconds(self) -> float:
@@ -169,6 +170,8 @@ class Candidate(Struct, frozen=True):
 
     def list_simpler(self) -> Iterator[Candidate]:
         """Yield simpler candidates, beginning with the edits that help the most to understand a failure."""
+        if self.faults:  # the faults may only have made the round long enough
+            yield replace(self, faults=(), quiet_s=math.ceil(self.seconds))
         size = len(self.faults)
         while size := size // 2:
             for first in range(0, len(self.faults), size):

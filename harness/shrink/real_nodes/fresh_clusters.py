@@ -37,6 +37,7 @@ class FreshClusters:
         self._scratch = scratch
         self._deadline_s = deadline_s
         self._say = say
+        self._notices: set[str] = set()
         self._has_formed_any = False
 
     def attempt(self, candidate: Candidate, time_limit_s: float) -> Outcome:
@@ -68,7 +69,7 @@ class FreshClusters:
         seed = (abs(test.seed) + self.count) % MAX_SEED
         test = replace(candidate.apply_to(test), time_limit_s=time_limit_s, seed=seed, drop_data=True)
         path.mkdir()
-        results = run_test(validate_test(test, runs_own_code=True), RunDirectory(self._scratch, path))
+        results = run_test(validate_test(test, runs_own_code=True), RunDirectory(self._scratch, path), self._say_once)
         self._say(f"{candidate}: {self._describe(results)}")
         if self._target.find_in(results) is None:
             other, was_hurried = first_signature(results), test.recovery_limit_s < self._test.recovery_limit_s
@@ -80,6 +81,12 @@ class FreshClusters:
             shutil.rmtree(self.failed_runs[candidate][0], ignore_errors=True)
         self.failed_runs[candidate] = path, results
         return results
+
+    def _say_once(self, notice: str) -> None:
+        """Pass on a notice of a run, such as that an image is being built, unless an earlier run gave it."""
+        if notice not in self._notices:
+            self._notices.add(notice)
+            self._say(notice)
 
     def _describe(self, results: Results) -> str:
         seconds = measure_rounds(results.rounds or ())

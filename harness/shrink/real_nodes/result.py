@@ -48,21 +48,21 @@ def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measu
     return measurement if outcomes else None
 
 
-def list_notes(test: Test, search: Search, clusters: FreshClusters, is_interrupted: bool) -> list[str]:
+def list_notes(test: Test, search: Search, clusters: FreshClusters) -> list[str]:
     """Return the limits of what the search has shown."""
     notes, best = [], search.best
     if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
         cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
         notes.append(f"{cause}; each cluster ran a single round")
-    if best is not None and search.reliable is None and not is_interrupted:
-        score = search.scores[best]
+    score = search.scores[best] if best is not None and search.reliable is None else None
+    if score is not None and score.failures < score.attempts:
         rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
-        notes.append(f"the failure is too rare or too slow to shrink in this time: {rate}; try a larger --wall")
+        notes.append(f"the failure is too rare to shrink in this time: {rate}; try a larger --wall")
     elif best is not None and not search.is_finished:
-        notes.append("the search ended before it had tried every simpler scenario")
-    if best is not None and best.faults:
-        scores = [score for candidate, score in search.scores.items() if not candidate.faults]
-        failures, attempts = sum(score.failures for score in scores), sum(score.attempts for score in scores)
+        notes.append("the search ended before it had tried every simpler scenario; a larger --wall may find one")
+    scores = [score for candidate, score in search.scores.items() if not candidate.faults]
+    if best is not None and best.faults and (attempts := sum(score.attempts for score in scores)):
+        failures = sum(score.failures for score in scores)
         notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
     notes += [
         f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)

@@ -78,9 +78,10 @@ class Search:
     @property
     def best(self) -> Candidate | None:
         """The reliable candidate, or else the one that failed most often. None if none has failed."""
-        failed = {candidate: score for candidate, score in self.scores.items() if score.failures}
-        ranked = sorted(failed, key=lambda one: (-failed[one].failures / (failed[one].attempts + 1), len(one.faults)))
-        return self.reliable or next(iter(ranked), None)
+        scores = {candidate: score for candidate, score in self.scores.items() if score.failures}
+        # One attempt is added, so that two failures in two attempts beat one in one.
+        rates = {candidate: score.failures / (score.attempts + 1) for candidate, score in scores.items()}
+        return self.reliable or max(rates, key=rates.__getitem__, default=None)
 
     def estimate_wall_s(self, candidate: Candidate) -> float:
         """Return how long an attempt takes in which the candidate fails."""
@@ -136,7 +137,9 @@ class Search:
                 return
             elif may_amplify:
                 queue.appendleft((candidate.amplify(), False))
-        self.reliable = next((one for one in slow if self._fails_in_a_row(one, _FAILURES_IN_A_ROW - 1)), None)
+        self.reliable = next(
+            (candidate for candidate in slow if self._fails_in_a_row(candidate, _FAILURES_IN_A_ROW - 1)), None
+        )
 
     def _simplify(self) -> None:
         """Take the first simpler candidate that is reliable too, until there is none."""
@@ -189,6 +192,8 @@ class Search:
 
 def _describe_change(old: Candidate, new: Candidate) -> tuple[object, ...]:
     """Return a key for an edit. Once rejected, the edit is not tried again after edits of something else."""
+    if old.faults and not new.faults:
+        return ("no fault",)
     if new.nodes != old.nodes:
         return "nodes", new.nodes
     return ("clients", new.clients) if new.clients != old.clients else ("steps", new.faults, new.quiet_s)

@@ -45,6 +45,7 @@ def test_each_kind_of_step_is_parsed():
         (["start kill:on=x"], "cannot have an interval or a trigger"),
         (["start events"], "cannot have an interval or a trigger"),
         (["start kill:leader on follower"], "both `leader` and `on`"),
+        (["start partition:one-link on leader"], "a link has two ends"),
         (["start kill on any"], "only for waiting"),
         (["start kill on previous"], "there is none"),
         (["start kill on source"], "no earlier step waits"),

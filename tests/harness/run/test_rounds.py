@@ -122,6 +122,18 @@ def test_a_later_round_does_not_make_up_for_a_custom_check_without_a_verdict(tmp
     assert (results["verdict"], "IndexError" in results["reason"]) == ("unknown", True)
 
 
+@pytest.mark.slow
+def test_a_custom_fault_works_in_every_round_and_the_run_is_listed_with_its_system(tmp_path):
+    fault = "from splitbrain import Fault\nclass Poke(Fault):\n    start = lambda *arguments: 'done'"
+    (tmp_path / "s.toml").write_text('env = "local"\nnodes = 1\ntime_limit = 4\nsteps = ["start poke", "wait 200ms"]')
+    results = call_json(
+        tmp_path, "run", "--scenario", "s.toml", "--system", write_adapter(tmp_path, "faults = [Poke]", fault)
+    )
+    assert results["verdict"] == "valid", results["reason"]
+    assert len(results["faults"]) == len(results["rounds"])
+    assert call_json(tmp_path, "runs")["runs"][0]["cell"]["system"].endswith("adapter.py")
+
+
 def test_a_failing_scenario_is_replayed_exactly_and_shrunk(tmp_path, capsys):
     run = run_case(define_case(seed=1, nodes=3, rate=30, mutant="Q1", scenario=CUT_LEADER), tmp_path)
     assert call(["replay", str(run.directory), "--store", str(tmp_path)]) == 1

@@ -161,6 +161,11 @@ def test_exactly_the_needed_faults_remain(needed):
     assert sorted(fault.name for fault in search.reliable.faults) == sorted(needed)
 
 
+def test_a_fault_that_only_makes_the_round_longer_is_dropped():
+    search, _ = search_for(lambda candidate: candidate.seconds > 5)
+    assert (search.reliable.faults, search.reliable.quiet_s) == ((), 6)
+
+
 def test_a_fault_is_not_shortened_to_the_edge_of_failing():
     def fails(candidate):
         return any(fault.name == "kill" and fault.end_s - fault.begin_s >= 0.9 for fault in candidate.faults)
