@@ -39,6 +39,7 @@ every_fault = pytest.mark.parametrize("fault", FAULTS.values(), ids=lambda fault
 def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
     assert {field.name for field in fields(fault)} == {
         "draw",
+        "nodes",
         *fault.choices,
         *fault.parameters,
         *fault.text_parameters,
