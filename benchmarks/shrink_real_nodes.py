@@ -109,7 +109,7 @@ def run_case(name: str, store: Path) -> list[object]:
     if (after := shrunk["after"]) is None:
         return [name, f"{wall_s:.0f} s", "not reproduced"]
     faults = "; ".join(step.removeprefix("start ") for step in shrunk["scenario"] if step.startswith("start "))
-    result = f"{faults or 'no fault'}; {after['nodes']} nodes, {after['clients']} clients"
+    result = f"{faults or 'no fault'}; nodes: {after['nodes']}, clients: {after['clients']}"
     source = (directory / "test_shrunk.py").read_text()
     fixed = "no such setting"
     if case.tuning and case.safe_tuning:

@@ -26,6 +26,6 @@ def test_power_cuts_are_counted_per_node():
 @pytest.mark.parametrize(("expected", "is_kept"), [("valid", False), ("invalid", True)])
 def test_a_run_is_kept_only_if_its_verdict_is_unexpected(tmp_path, expected, is_kept):
     runs = import_module("repeated_runs")
-    scenario = runs.Scenario("quiet", "--env sim --time-limit 1", ("none",), expected)
-    assert runs.run_once(scenario, 1, tmp_path).verdict == "valid"
+    row = runs.Row("quiet", "--env sim --time-limit 1", ("none",), expected)
+    assert runs.run_once(row, 1, tmp_path).verdict == "valid"
     assert any(tmp_path.rglob("results.json")) == is_kept
