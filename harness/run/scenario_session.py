@@ -45,7 +45,7 @@ class ScenarioSession(Session):
                 limit_s = await self._recover(cluster, driver, injector, faults)
                 findings.rounds = [*findings.rounds, msgspec.structs.replace(played, end=environment.now_ns() / 1e9)]
                 await self._run_custom_checks_again()
-                if not self._has_recovered or self._has_ended_early() or await self._is_invalid_so_far():
+                if not self._has_recovered or self._has_ended_early() or await self._has_failed():
                     return
                 if not (self._workload.is_repeatable and needs_another_round(findings.rounds, self.test.time_limit_s)):
                     break
@@ -72,12 +72,13 @@ class ScenarioSession(Session):
         self._first_key = max(used, default=self._first_key) + 1
         self._first_event += len(events)
 
-    async def _is_invalid_so_far(self) -> bool:
-        """Return whether the run would be invalid if it ended now, between two rounds.
+    async def _has_failed(self) -> bool:
+        """Return whether a round has failed so far.
 
         A long history is checked again only when it has grown enough, or the rounds would mostly wait for the checks.
         """
-        if any(check.verdict is Verdict.INVALID for check in self.findings.custom_checks.values()):
+        has_failed_check = any(check.verdict is Verdict.INVALID for check in self.findings.custom_checks.values())
+        if has_failed_check or self.findings.unserved_under_lasting_faults:  # the next round would overwrite these
             return True
         if not is_due_for_check(length := len(self.recorder.peek()), self._checked_length, _SHORT_HISTORY_EVENTS):
             return False

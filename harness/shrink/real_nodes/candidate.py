@@ -85,7 +85,7 @@ class Candidate(Struct, frozen=True):
         return f"{faults}{'' if self.faults else f' for {self.quiet_s:g} s'} ({load})"
 
     def _describe(self, fault: PlannedFault) -> str:
-        duration = "" if fault.is_lasting else f" for {fault.end_s - fault.begin_s:.2g} s"
+        duration = "" if fault.is_lasting else f" for {fault.end_s - fault.begin_s:.3g} s"
         return f"{self._format_fault(fault)}{duration}{f' after /{fault.pattern}/' if fault.pattern else ''}"
 
     @property
@@ -149,7 +149,7 @@ class Candidate(Struct, frozen=True):
             return self
         if count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults):
             return None
-        if count < SMALL_CLUSTER and any(fault.is_lasting for fault in self.faults):
+        if count < SMALL_CLUSTER and any(fault.is_lasting or fault.item == "partition:bridge" for fault in self.faults):
             return None
         faults = tuple(replace(fault, ranks=_scale_ranks(fault, self.nodes, count)) for fault in self.faults)
         return replace(self, nodes=count, clients=math.ceil(self.clients / self.nodes) * count, faults=faults)
@@ -178,7 +178,8 @@ class Candidate(Struct, frozen=True):
                 yield replace(self, faults=self.faults[:first] + self.faults[first + size :])
         if self.nodes > 1 and (smaller := self.with_nodes(min(SMALL_CLUSTER, self.nodes - 1))):
             yield smaller
-        if any(_SHORTER * (fault.end_s - fault.begin_s) >= _MIN_DURATION_S for fault in self.faults):
+        durations_s = [fault.end_s - fault.begin_s for fault in self.faults if not fault.is_lasting]
+        if _SHORTER * max(durations_s, default=0) >= _MIN_DURATION_S:
             yield self.scale_time(_SHORTER)
         if self.quiet_s > _NO_FAULT_S:
             yield replace(self, quiet_s=max(_SHORTER * self.quiet_s, _NO_FAULT_S))

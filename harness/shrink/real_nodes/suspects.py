@@ -56,12 +56,12 @@ class Recording(Struct, frozen=True):
         """Return the leader at the first window, and then the other nodes in the order in which they are hit."""
         if not (self.has_leader and windows):
             return list(self.test.nodes)
-        hit = [node for window in windows for node in _find_targets(window)[1]]
+        hit = [node for window in windows for node in _find_targets(window, self.test.nodes)[1]]
         return list(dict.fromkeys([self._find_leader(windows[0]), *hit, *self.test.nodes]))
 
     def _find_leader(self, window: FaultWindow) -> Node:
         """Return the leader when the window began. If that is unknown, guess one that the fault spared."""
-        (_, targets), known = _find_targets(window), self.leaders.get(window.begin_ns)
+        (_, targets), known = _find_targets(window, self.test.nodes), self.leaders.get(window.begin_ns)
         if targets and known not in targets and fault_type(window.fault).find_target(window.asked) == LEADER:
             return targets[0]
         return known or next((node for node in self.test.nodes if node not in targets), self.test.nodes[0])
@@ -72,7 +72,7 @@ class Recording(Struct, frozen=True):
         request = {name: value for name, value in window.asked.items() if name not in (ON, NODES)}
         if window.lasting:
             return PlannedFault(f"{format_fault(window.fault, request)}:lasting", begin_s, end_s)
-        shape, targets = _find_targets(window)
+        shape, targets = _find_targets(window, self.test.nodes)
         is_at_source = request.get(aim or "") == SOURCE
         if request.get(aim or "") == LEADER:  # it may also have hit a deposed leader, or a later one
             targets = (order[0],) if order[0] == self._find_leader(window) else ()
@@ -83,7 +83,7 @@ class Recording(Struct, frozen=True):
         return PlannedFault(format_fault(window.fault, request), begin_s, end_s, ranks, pattern, is_at_source)
 
 
-def _find_targets(window: FaultWindow) -> tuple[dict[str, object], tuple[Node, ...]]:
+def _find_targets(window: FaultWindow, nodes: Sequence[Node]) -> tuple[dict[str, object], tuple[Node, ...]]:
     """Return the shape and the nodes with which a step repeats the fault. There are no nodes if none can."""
     if window.resolved is None:
         return {}, ()
@@ -92,6 +92,8 @@ def _find_targets(window: FaultWindow) -> tuple[dict[str, object], tuple[Node, .
         return {}, injection.nodes
     grudge = injection.grudge
     everyone = {node for link in injection.cut_links for node in link}
+    if not everyone <= set(nodes):  # only an edited record has such a partition
+        return {}, ()
     if window.asked.get("shape") == "one-link":
         return {"shape": "one-link"}, tuple(sorted(everyone))
     for side in sorted(set(grudge.values()), key=lambda side: (len(side), sorted(side))):

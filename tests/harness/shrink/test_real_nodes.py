@@ -95,6 +95,11 @@ def test_a_smaller_cluster_keeps_minorities_and_majorities(ranks, expected):
     assert starts(candidate.with_nodes(3)) == [f"pause on {expected}"]
 
 
+def test_a_recorded_partition_of_unknown_nodes_is_aimed_again():
+    window = replace(cut(1, 2, ["n1"]), resolved={"nodes": ["n1"], "drops": {"n1": ["n0"], "n0": ["n1"]}})
+    assert starts(RECORDING.to_candidate([window])) == ["partition:one"]
+
+
 def test_a_cut_link_keeps_both_its_ends():
     candidate = Candidate(5, 10, 200, True, (PlannedFault("partition:one-link", 0, 1, (0, 3)),))
     assert starts(candidate.with_nodes(3)) == ["partition:one-link on leader, follower1"]
