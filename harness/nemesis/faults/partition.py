@@ -117,7 +117,8 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         if not grudge:
             raise NoTargetError(f"{self.shape} cuts nothing between {len(view.nodes)} nodes")
         cut = Partition.from_grudge(grudge)
-        if not any({*link} <= {*view.running} for link in cut.cut_links):
+        # A scenario may cut off nodes that are down, and start them in a later step.
+        if not view.named and not any({*link} <= {*view.running} for link in cut.cut_links):
             raise NoTargetError("no two nodes are running that it would separate")
         return cut
 

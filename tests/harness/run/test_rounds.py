@@ -58,6 +58,10 @@ def test_previous_is_the_node_that_a_random_partition_cut_off():
     assert pause.nodes == (cut.resolved.split(" from ")[0],)
 
 
+def test_a_node_that_is_down_can_be_cut_off():
+    play(["start kill on follower", "start partition on previous", "stop kill", "wait 1s"]).assert_valid()
+
+
 def test_the_first_failing_round_is_the_last():
     run = play(CUT_LEADER, mutant="Q1", time_limit=1000)
     assert (run.verdict, len(run.results.rounds)) == ("invalid", 1)
