@@ -91,7 +91,7 @@ def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
     if test.operations is not None or any(fault_type(window.fault).is_triggered for window in artefact.schedule):
         return msgspec.structs.replace(scheduled, fail_fast=True)
     run, _ = find_run(path, artefact) or (None, None)
-    scenario = read_recording(test, artefact.schedule, run).to_whole_candidate(artefact.schedule).to_scenario()
+    scenario = read_recording(test, artefact.schedule, run).to_replay().to_scenario()
     return validate_test(
         msgspec.structs.replace(with_scenario(fix_tuning(test), scenario), fail_fast=True), runs_own_code=True
     )

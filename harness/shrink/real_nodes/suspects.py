@@ -52,6 +52,16 @@ class Recording(Struct, frozen=True):
         """Return the same as `to_candidate`, but as long as the run if there are no faults."""
         return self.to_candidate(windows) if windows else replace(self.to_candidate(()), quiet_s=self.test.time_limit_s)
 
+    def to_replay(self) -> Candidate:
+        """Return the whole run as a candidate whose steps can all be carried out.
+
+        A fault on a later leader may take a node that another fault needs. If there is one, all choose their targets.
+        """
+        candidate = self.to_whole_candidate(self.windows)
+        if not any(f":{LEADER}" in fault.item and not fault.is_lasting for fault in candidate.faults):
+            return candidate
+        return self.to_candidate([replace(window, resolved=None) for window in self.windows])
+
     def _order_nodes(self, windows: Sequence[FaultWindow]) -> list[Node]:
         """Return the leader at the first window, and then the other nodes in the order in which they are hit."""
         if not (self.has_leader and windows):
@@ -74,7 +84,7 @@ class Recording(Struct, frozen=True):
             return PlannedFault(f"{format_fault(window.fault, request)}:lasting", begin_s, end_s)
         shape, targets = _find_targets(window, self.test.nodes)
         is_at_source = request.get(aim or "") == SOURCE
-        if request.get(aim or "") == LEADER:  # it may also have hit a deposed leader, or a later one
+        if targets and request.get(aim or "") == LEADER:  # it may also have hit a deposed leader, or a later one
             targets = (order[0],) if order[0] == self._find_leader(window) else ()
         if is_at_source or targets:
             request = {name: value for name, value in request.items() if name != aim} | shape

@@ -77,6 +77,7 @@ def test_a_node_keeps_its_role_from_fault_to_fault():
 def test_a_fault_on_a_later_leader_is_aimed_again():
     windows = [cut(1, 5, ["n2"], "leader"), hit("kill", 3, 4, "n3", target="leader")]
     assert starts(Recording(TEST, True, windows).to_candidate(windows)) == ["partition on leader", "kill:leader"]
+    assert starts(Recording(TEST, True, windows).to_replay()) == ["partition:leader", "kill:leader"]
 
 
 def test_a_system_without_a_leader_keeps_its_nodes_and_log_triggers():
