@@ -58,7 +58,7 @@ fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks 
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_queues $(FUZZ_ARGS)
 
 lock: setup ## pin the newest versions that pyproject.toml allows
-	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra report --output-file requirements.lock
+	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra sim --extra report --output-file requirements.lock
 	$(LOCK) --all-extras --group docs --group lint --constraint requirements.lock --output-file requirements-test.lock
 
 wheel: setup ## build dist/*.whl, and remove older ones

@@ -17,7 +17,7 @@ LOCAL = (*RUN, "--env", "local")
 CAMPAIGN = ("campaign", "--env", "sim", "--seeds", "1")
 HOSTS = ("--hosts", "n1=192.0.2.1,n2=192.0.2.2,n3=192.0.2.3")
 OPTIONAL = ("docker", "requests", "paramiko", "cryptography", "numba", "numpy", "distributed", "dask")
-OPTIONAL += ("hypothesis", "pytest", "kazoo", "nats")
+OPTIONAL += ("hypothesis", "pytest", "kazoo", "nats", "greenlet")
 
 
 @pytest.fixture

@@ -62,7 +62,7 @@ def find_python(version, directory):
 
 
 def lower_bound(requirement):
-    (bound,) = (clause.version for clause in requirement.specifier if clause.operator == ">=")
+    (bound,) = (clause.version for clause in requirement.specifier if clause.operator in (">=", "=="))
     return Version(bound).release
 
 
