@@ -37,14 +37,8 @@ class Vdso:
     """The vDSO of this process. Offsets count from its start. Raises OSError if it cannot be redirected."""
 
     def __init__(self) -> None:
-        getauxval = ctypes.CDLL(None).getauxval
-        getauxval.restype = ctypes.c_ulong
-        self.own_address: int = getauxval(ctypes.c_ulong(AT_SYSINFO_EHDR))
-        if not self.own_address:
-            raise OSError(errno.ENOTSUP, "the kernel has no vDSO")
-        headers, count = _FILE_HEADER.unpack(ctypes.string_at(self.own_address, _FILE_HEADER.size))
-        self.size: int = headers + count * _SECTION_HEADER.size
-        image = ctypes.string_at(self.own_address, self.size)
+        self.own_address, image, headers = _read_image()
+        self.size = len(image)
         self._symbols = [symbol for symbol in _read_symbols(image, headers) if symbol.name in CLOCK_FUNCTIONS]
         functions = {symbol.name: symbol for symbol in self._symbols}
         self.clock_gettime_offset = functions["clock_gettime"].value
@@ -66,6 +60,25 @@ class Vdso:
             for symbol in self._symbols:
                 if symbol.name == name:
                     yield symbol.entry + _SYMBOL_VALUE_OFFSET, _ADDRESS.pack(jump)
+
+
+def find_functions() -> dict[str, int]:
+    """Return the offset of each function of the vDSO by its name; none if the kernel has no vDSO."""
+    try:
+        _, image, headers = _read_image()
+    except OSError:
+        return {}
+    return {symbol.name: symbol.value for symbol in _read_symbols(image, headers)}
+
+
+def _read_image() -> tuple[int, bytes, int]:
+    """Return the address of this process's vDSO, its content, and the offset of its section headers."""
+    getauxval = ctypes.CDLL(None).getauxval
+    getauxval.restype = ctypes.c_ulong
+    if not (address := getauxval(ctypes.c_ulong(AT_SYSINFO_EHDR))):
+        raise OSError(errno.ENOTSUP, "the kernel has no vDSO")
+    headers, count = _FILE_HEADER.unpack(ctypes.string_at(address, _FILE_HEADER.size))
+    return address, ctypes.string_at(address, headers + count * _SECTION_HEADER.size), headers
 
 
 def _read_symbols(image: bytes, headers: int) -> Iterator[_Symbol]:

@@ -52,21 +52,32 @@ class Listener:
         waker.start()
         try:
             while not self._has_ended(timeout_ms=0):
-                buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
                 try:
-                    libc.call("ioctl", self._descriptor, _RECEIVE, buffer)
+                    yield self._receive_one()
                 except InterruptedError:
                     continue
                 except FileNotFoundError:
                     if not self._has_ended(timeout_ms=0):
                         on_withdrawn()
-                    continue
-                identifier, thread, number, abi, instruction_pointer, *arguments = _NOTIFICATION.unpack(buffer.raw)
-                call = SystemCall(abi, number)
-                yield Notification(self, identifier, thread, call, instruction_pointer, tuple(arguments))
         finally:
             has_returned.set()
         waker.join()  # it must not signal a thread that has exited
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def receive_next(self) -> Notification | None:
+        """Return the call that has made the descriptor readable, or None if it was withdrawn meanwhile."""
+        try:
+            return self._receive_one()
+        except (InterruptedError, FileNotFoundError):
+            return None
+
+    def _receive_one(self) -> Notification:
+        buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
+        libc.call("ioctl", self._descriptor, _RECEIVE, buffer)
+        identifier, thread, number, abi, instruction_pointer, *arguments = _NOTIFICATION.unpack(buffer.raw)
+        return Notification(self, identifier, thread, SystemCall(abi, number), instruction_pointer, tuple(arguments))
 
     def _has_ended(self, timeout_ms: int | None) -> bool:
         """Return whether the last process that has the filter is gone, waiting up to the timeout for that."""
