@@ -20,6 +20,7 @@ from support import ROOT
 PACKAGES = ("raft_impl", "checkers", "harness")
 AGENT = ROOT / "harness" / "agent"
 SIMULATOR = ROOT / "harness" / "environments" / "sim"
+VIRTUAL_KERNEL = ROOT / "harness" / "environments" / "sim_programs" / "virtual_kernel"
 ENTRANCE = ROOT / "src" / "splitbrain"
 """The one importable name. It has symlinks to the packages, whose files are read where they are."""
 FILES = [
@@ -118,7 +119,7 @@ def imports(nodes: Iterable[ast.AST], path: Path) -> Iterator[str]:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
-            assert not node.level or AGENT in path.parents, "imports are absolute, except in the agent"
+            assert not node.level or {AGENT, VIRTUAL_KERNEL} & {*path.parents}, "only they have other names elsewhere"
             home = ("splitbrain", *path.relative_to(ROOT).parts[: -node.level]) if node.level else ()
             module = ".".join([*home, *([node.module] if node.module else [])])
             yield from (f"{module}.{alias.name}" for alias in node.names)
@@ -159,11 +160,12 @@ def test_packages_import_in_one_direction():
     assert {path: packages for path, packages in wrong.items() if packages} == {}
 
 
-def test_the_agent_needs_only_the_standard_library():
-    """It is copied to machines that have nothing else, where it has another name."""
-    for path in AGENT.rglob("*.py"):
+@pytest.mark.parametrize("package", [AGENT, VIRTUAL_KERNEL], ids=["agent", "virtual kernel"])
+def test_needs_only_the_standard_library(package):
+    """These packages run where splitbrain is not installed, and have another name there."""
+    for path in package.rglob("*.py"):
         for name in imported(path):
-            assert name.startswith("splitbrain.harness.agent.") or name.split(".")[0] in sys.stdlib_module_names
+            assert name.startswith(f"{module_of(package)}.") or name.split(".")[0] in sys.stdlib_module_names
         absolute = [node for node in nodes_of(path) if isinstance(node, ast.ImportFrom) and not node.level]
         assert not [node.module for node in absolute if str(node.module).startswith("splitbrain")]
 

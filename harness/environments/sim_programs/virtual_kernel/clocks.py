@@ -1,0 +1,87 @@
+"""Replace the clocks of `time` and `datetime`."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime, tzinfo
+from typing import Any, Final
+
+from . import harness_channel as channel
+from . import scheduler
+from .patching import replace_functions, replace_method
+
+_TICK_NS: Final = 1000
+"""Each reading advances the clock, since programs use readings as unique timestamps and divide by differences."""
+_WALL, _MONOTONIC = 0, 1
+_WALL_CLOCK_IDS: Final = (time.CLOCK_REALTIME, 5, time.CLOCK_TAI)  # 5 is CLOCK_REALTIME_COARSE
+
+_real = dict(vars(time))
+
+
+def _read_clock(clock: int) -> int:
+    channel.require_node()
+    scheduler.count_busy_work(1)
+    scheduler.clock_reads[clock] += 1
+    scheduler.now_ns += _TICK_NS
+    return scheduler.now_ns
+
+
+def _read_monotonic_ns() -> int:
+    return _read_clock(_MONOTONIC)
+
+
+def _read_monotonic_s() -> float:
+    return _read_clock(_MONOTONIC) / 1e9
+
+
+def _read_wall_ns() -> int:
+    return _read_clock(_WALL) + scheduler.wall_offset_ns
+
+
+def _read_wall_s() -> float:
+    return _read_wall_ns() / 1e9
+
+
+def _read_by_id_ns(clock_id: int) -> int:
+    return _read_wall_ns() if clock_id in _WALL_CLOCK_IDS else _read_monotonic_ns()
+
+
+def peek_wall_ns() -> int:
+    """Return the wall time without advancing the clock."""
+    return scheduler.now_ns + scheduler.wall_offset_ns
+
+
+def _sleep(seconds: float) -> None:
+    if not seconds >= 0:
+        raise ValueError("sleep length must be non-negative")
+    deadline_ns = scheduler.compute_deadline(seconds)
+    if scheduler.has_passed(deadline_ns):
+        scheduler.count_busy_work(scheduler.POLL_COST)
+        scheduler.preempt(1)
+    while not scheduler.has_passed(deadline_ns):
+        scheduler.block(deadline_ns)
+
+
+def _default_to_now(name: str) -> Any:
+    return lambda seconds=None: _real[name](_read_wall_s() if seconds is None else seconds)
+
+
+def _read_datetime(cls: type[datetime], tz: tzinfo | None = None) -> datetime:
+    return cls.fromtimestamp(_read_wall_s(), tz)
+
+
+def install() -> None:
+    functions = {
+        "time": _read_wall_s,
+        "time_ns": _read_wall_ns,
+        "clock_gettime": lambda clock_id: _read_by_id_ns(clock_id) / 1e9,
+        "clock_gettime_ns": _read_by_id_ns,
+        "sleep": _sleep,
+        "strftime": lambda pattern, when=None: _real["strftime"](pattern, when or time.localtime()),
+        "asctime": lambda when=None: _real["asctime"](when or time.localtime()),
+    }
+    for name in ("monotonic", "perf_counter", "process_time", "thread_time"):
+        functions |= {name: _read_monotonic_s, f"{name}_ns": _read_monotonic_ns}
+    replace_functions(time, functions | {name: _default_to_now(name) for name in ("gmtime", "localtime", "ctime")})
+    replace_method(datetime, "now", classmethod(_read_datetime))
+    replace_method(datetime, "utcnow", classmethod(lambda cls: _read_datetime(cls, UTC).replace(tzinfo=None)))
