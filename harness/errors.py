@@ -30,7 +30,7 @@ def needs_linux() -> str | None:
     return None if sys.platform == "linux" else f"needs Linux, and this platform is {sys.platform}"
 
 
-_EXTRAS = {"docker": "docker", "paramiko": "ssh", "distributed": "scale", "hypothesis": "test"}
+_EXTRAS = {"docker": "docker", "paramiko": "ssh", "distributed": "scale", "hypothesis": "test", "greenlet": "sim"}
 _EXTRAS |= dict.fromkeys(("kazoo", "nats"), "databases")
 _EXTRAS |= dict.fromkeys(("jinja2", "matplotlib", "starlette", "uvicorn"), "report")
 

@@ -45,6 +45,9 @@ NODE_FILES = "node-files.json"
 STATUS_LOG = "status.jsonl"
 """How each real node was doing over time; see `run.status_log`."""
 
+PRINTED_LINES = "output.jsonl"
+"""What a simulated program printed, and when, in its node's directory; see `environments.printed_lines`."""
+
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""
 

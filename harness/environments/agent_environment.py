@@ -46,7 +46,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.command_errors import describe_failure, describe_status
-from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
+from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls, FaultMethods
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
@@ -131,7 +131,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             for layer in layers:
                 self._layers.rule_out(layer, reason)
         self.members = Members(self, system)
-        self.custom_faults = CustomFaultCalls(self, system)
+        self.custom_faults = CustomFaultCalls(self, FaultMethods(self, system).call)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}
@@ -183,7 +183,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             raise UsageError(f"--clock libfaketime: not found on {node}: install the package libfaketime there")
         self._faketime_variables[node] = msgspec.convert(variables, dict[str, str])
 
-    async def find_obstacles(self) -> Mapping[Capability, str]:
+    async def find_obstacles(self) -> Mapping[str, str]:
         obstacles = {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
         for layer, problem in self._layers.obstacles.items():
             obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
@@ -215,7 +215,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         result = await self._execute(node, ["sh", "-c", 'command -v "$0"', program], "", _FIRST_REPLY_TIMEOUT_S)
         return bool(result.status)
 
-    async def _find_partition_obstacle(self) -> Mapping[Capability, str]:
+    async def _find_partition_obstacle(self) -> Mapping[str, str]:
         """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
         await self._refresh_addresses()
         for node in self.nodes if Capability.PARTITION in self.capabilities else ():
@@ -227,7 +227,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
                 return {Capability.PARTITION: f"{problem}: install it there, or turn IPv6 off"}
         return {}
 
-    async def _find_clock_obstacle(self) -> Mapping[Capability, str]:
+    async def _find_clock_obstacle(self) -> Mapping[str, str]:
         """Return why libfaketime cannot set some node's clock, keyed by capability. Empty if it can, or is not used."""
         if not self._uses_faketime:
             return {}

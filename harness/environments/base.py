@@ -20,7 +20,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, TypeVarTuple
 
 import msgspec
 
@@ -45,6 +45,7 @@ Grudge = Mapping[Node, frozenset[Node]]
 K = TypeVar("K")
 T = TypeVar("T")
 M = TypeVar("M", bound=Measurement)
+Arguments = TypeVarTuple("Arguments")
 T_contra = TypeVar("T_contra", contravariant=True)
 
 
@@ -121,7 +122,9 @@ class Runtime(ABC):
     """Time and tasks: asyncio on real time, or the simulator's event loop."""
 
     is_simulated: ClassVar[bool] = False
-    """Whether time is virtual and nodes are objects in this process, so that the seed determines the whole run."""
+    """Whether time is virtual, so that the seed determines the whole run."""
+    has_processes: ClassVar[bool] = True
+    """Whether nodes are processes that run the adapter's commands, with logs and files, and not objects in this one."""
 
     @property
     def origin(self) -> Origin | None:
@@ -191,6 +194,18 @@ class Connections(Runtime):
         """Return where the node is, with the address and port at which the harness reaches it."""
         raise EnvironmentFailure(f"{node}: a simulated node has no address")
 
+    async def call_adapter(self, function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
+        """Return the result of code that uses the adapter to reach the nodes, such as `system.ask_status`.
+
+        Only simulated code can reach a simulated program. There the call is pickled and made in another process, in
+        which the system and the environment stand for that process's own.
+        """
+        return await function(*arguments)
+
+    def create_client(self, open_client: Callable[[Connections, Node, float], T], node: Node, timeout_s: float) -> T:
+        """Return a client that `System.open_client` creates wherever `call_adapter` runs code."""
+        return open_client(self, node, timeout_s)
+
 
 class MemberActions(Protocol):
     """Membership changes of a cluster. They need a working majority."""
@@ -248,8 +263,8 @@ class FaultActions(Runtime):
     capabilities: frozenset[Capability]
     """The faults that can be injected. Final after `Machines.setup`, which removes those that the machines lack."""
 
-    async def find_obstacles(self) -> Mapping[Capability, str]:
-        """Return the capabilities that do not work with the running nodes, each with the reason."""
+    async def find_obstacles(self) -> Mapping[str, str]:
+        """Return the capabilities, and the kinds such as `disk:full`, that do not work here, each with the reason."""
         return {}
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
@@ -489,4 +504,12 @@ class Environment(Machines, FaultActions, Connections):
     @property
     def digest(self) -> Digest | None:
         """Return the digest of everything that happened, if a seed reproduces the run; None on real time."""
+        return None
+
+    def list_versions(self) -> Mapping[str, str]:
+        """After teardown, return the versions of Python and of the libraries on which the digest depends, by name."""
+        return {}
+
+    def find_outside_state(self) -> str | None:
+        """Return a file in which a simulated node keeps state from one run to the next, if there is one."""
         return None

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import Callable, Mapping
+import threading
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from inspect import iscoroutine, isgenerator
 
 import msgspec
 
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.base import Connections, Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
@@ -27,8 +28,6 @@ _MAX_EVIDENCE_BRACKETS = 50
 class _Pending(msgspec.Struct):
     """A fault that must still be stopped at one node. `error` says why that has not succeeded yet."""
 
-    is_starting: bool = True
-    """Whether the thread of `start` is still running, even after its timeout. It could undo the work of `stop`."""
     is_stopping: bool = False
     error: str | None = None
 
@@ -40,29 +39,24 @@ class CustomFaultCalls:
     remain free to end that fault.
     """
 
-    def __init__(self, environment: Environment, system: System) -> None:
+    def __init__(self, environment: Environment, call: Callable[[str, str, Node], Awaitable[object]]) -> None:
+        """`call` leads to `FaultMethods.call`."""
         self._environment = environment
-        self._faults = create_custom_faults(system)
+        self._call = call
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._deadline_ns: int | None = None
         """When to stop retrying. It is set once no further fault may start."""
 
     async def start(self, name: str, node: Node) -> object:
-        fault = self._faults[name]
         if self._deadline_ns is not None:
             raise EnvironmentFailure("the run is over")
-        pending = self._pending[name, node] = _Pending()
-        result = await self._call(fault, "start", node, on_return=lambda: setattr(pending, "is_starting", False))
-        if result is None or result is False:
-            raise EnvironmentFailure(f"{node}: `start` returned {result}, not evidence that the fault took effect")
-        if isinstance(result, subprocess.CompletedProcess) and result.returncode:
-            raise EnvironmentFailure(f"{node}: `start` returned a command that failed: {_convert_to_json(result)}")
-        return _convert_to_json(result)
+        self._pending[name, node] = _Pending()
+        return await self._call(name, "start", node)
 
     def stop(self, name: str, node: Node) -> None:
         if (pending := self._pending.get((name, node))) is not None and not pending.is_stopping:
             pending.is_stopping = True
-            self._environment.spawn(self._stop_with_retries(self._faults[name], node, pending))
+            self._environment.spawn(self._stop_with_retries(name, node, pending))
 
     def find_unfinished_stop(self, name: str) -> str | None:
         entries = {node: pending for (fault, node), pending in self._pending.items() if fault == name}
@@ -87,19 +81,17 @@ class CustomFaultCalls:
     def is_any_active(self) -> bool:
         return bool(self._pending)
 
-    async def _stop_with_retries(self, fault: Fault, node: Node, pending: _Pending) -> None:
+    async def _stop_with_retries(self, name: str, node: Node, pending: _Pending) -> None:
         """Call `stop` until it succeeds or the deadline has passed. Any other fault may be why it fails until then."""
         environment = self._environment
         try:
             while True:
                 try:
-                    if pending.is_starting:
-                        raise EnvironmentFailure(f"{node}: `start` is still running, so `stop` was not called")
-                    await self._call(fault, "stop", node)
+                    await self._call(name, "stop", node)
                 except EnvironmentFailure as failure:
                     pending.error = str(failure)
                 else:
-                    del self._pending[fault.name, node]
+                    del self._pending[name, node]
                     return
                 if self._deadline_ns is not None and environment.now_ns() >= self._deadline_ns:
                     return
@@ -107,7 +99,33 @@ class CustomFaultCalls:
         finally:
             pending.is_stopping = False
 
-    async def _call(
+
+class FaultMethods:
+    """The instances of an adapter's custom faults, whose methods run in threads."""
+
+    def __init__(self, environment: Connections, system: System) -> None:
+        self._environment = environment
+        self._faults = create_custom_faults(system)
+        self._starting: set[tuple[str, Node]] = set()
+        """The calls of `start` that are still running, even after their timeout. They could undo the work of `stop`."""
+
+    async def call(self, name: str, method: str, node: Node) -> object:
+        """Call `start` and return its evidence as JSON, or call `stop`. Raises `EnvironmentFailure` if that fails."""
+        fault, key = self._faults[name], (name, node)
+        if method == "stop":
+            if key in self._starting:
+                raise EnvironmentFailure(f"{node}: `start` is still running, so `stop` was not called")
+            await self._call_in_thread(fault, method, node)
+            return None
+        self._starting.add(key)
+        result = await self._call_in_thread(fault, method, node, on_return=lambda: self._starting.discard(key))
+        if result is None or result is False:
+            raise EnvironmentFailure(f"{node}: `start` returned {result}, not evidence that the fault took effect")
+        if isinstance(result, subprocess.CompletedProcess) and result.returncode:
+            raise EnvironmentFailure(f"{node}: `start` returned a command that failed: {_convert_to_json(result)}")
+        return _convert_to_json(result)
+
+    async def _call_in_thread(
         self, fault: Fault, method: str, node: Node, on_return: Callable[[], None] = lambda: None
     ) -> object:
         """Return the result of a method of the fault. Raises `EnvironmentFailure` if it raises or takes too long."""
@@ -115,6 +133,7 @@ class CustomFaultCalls:
         call: Callable[..., object] = getattr(fault, method)
 
         def run() -> object:
+            threading.current_thread().name = f"the custom fault {fault.name}"
             try:
                 result = call(locations[node], list(locations.values()))
                 if isgenerator(result):  # none of its code has run, so it must not pass for evidence

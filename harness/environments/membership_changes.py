@@ -65,7 +65,8 @@ class Members:
     async def transfer(self, node: Node) -> bool:
         """Ask the leader to transfer leadership to the node's member, and return whether it agreed."""
         name, _ = self._environment.member(node)
-        return await self._system.transfer(self._environment.admin_connections, name, _TRANSFER_TIMEOUT_S)
+        connections = self._environment.admin_connections
+        return await connections.call_adapter(self._system.transfer, connections, name, _TRANSFER_TIMEOUT_S)
 
     async def _run_steps(self) -> None:
         """Apply the pending membership steps in order, retrying each until it succeeds or is replaced."""
@@ -90,7 +91,8 @@ class Members:
             self._attempts += 1  # start at another node each time: a node may wrongly believe that it is the leader
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
-            if not await self._system.change_members(environment.admin_connections, first, members, _CHANGE_TIMEOUT_S):
+            connections, change = environment.admin_connections, self._system.change_members
+            if not await connections.call_adapter(change, connections, first, members, _CHANGE_TIMEOUT_S):
                 return False
             for node in sorted(set(environment.nodes).difference(nodes, self._vacant)):
                 await self.end(node)

@@ -17,10 +17,10 @@ from splitbrain.harness.environments.user_namespace import restore_ownership
 
 
 class ScratchDirectory:
-    """A locked temporary directory in $TMPDIR, else in /var/tmp: /tmp is often a tmpfs, where a sync proves nothing."""
+    """A locked temporary directory, by default in $TMPDIR or /var/tmp: in /tmp, a sync often proves nothing."""
 
-    def __init__(self, prefix: str) -> None:
-        self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=_parent_directory()))
+    def __init__(self, prefix: str, parent: str | None = None) -> None:
+        self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=parent or _parent_directory()))
         self._descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX)
 
@@ -30,9 +30,9 @@ class ScratchDirectory:
         os.close(self._descriptor)
 
 
-def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None) -> None:
+def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None, parent: str | None = None) -> None:
     """Remove the directories whose owners have died, and report each; never those of other users."""
-    for path in sorted(Path(_parent_directory()).glob(f"{prefix}*")):
+    for path in sorted(Path(parent or _parent_directory()).glob(f"{prefix}*")):
         if _remove_if_abandoned(path):
             say(f"removed {path}, left by a harness that died")
 

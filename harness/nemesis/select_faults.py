@@ -54,13 +54,13 @@ def select_possible_faults(
     capabilities: Collection[Capability],
     environment: str,
     has_leader: bool = True,
-    obstacles: Mapping[Capability, str] = MappingProxyType({}),
+    obstacles: Mapping[str, str] = MappingProxyType({}),
     has_trace: bool = True,
     layered: Collection[Capability] = (),
 ) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
     """Return the faults that an environment supports, and the reason for each skipped fault or kind.
 
-    Each fault is restricted to its supported kinds. `obstacles` gives the reason why a capability cannot be used.
+    Each fault is restricted to its supported kinds. `obstacles` gives why a capability or kind is unusable.
     Raises `UsageError` if the user named a fault that is not possible. Faults selected by `all` get a higher `rarity`.
     Without `has_trace`, triggered faults are not possible; without `has_leader`, neither are options that refer to a
     leader. `layered` has the capabilities that a layer provides, which cannot react in time for a triggered fault.
@@ -74,7 +74,7 @@ def select_possible_faults(
                 raise UsageError(f"--nemesis {spec.name}: not possible: {skipped[spec.name]}")
             continue
         if ON in spec.given and (Capability.LOGS in obstacles or Capability.LOGS not in capabilities):
-            reason = obstacles.get(Capability.LOGS, "simulated nodes write no logs; use the fault `events` there")
+            reason = obstacles.get(Capability.LOGS, "the simulated Raft writes no logs; use the fault `events` there")
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
         needed = _required_capabilities(spec)
         usable = set(capabilities).difference(layered if fault_type(spec.name).is_triggered else ())
@@ -83,6 +83,7 @@ def select_possible_faults(
             for kind, capability in needed.items()
             if capability in obstacles or capability not in usable
         }
+        lacking |= {kind: obstacles[label] for kind in needed if (label := f"{spec.name}:{kind}") in obstacles}
         kinds = tuple(kind for kind in needed if kind not in lacking)
         if lacking and spec.named and (not kinds or "kind" in spec.given):
             (reason, *_) = lacking.values()

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from pathlib import Path
 
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
@@ -29,12 +32,13 @@ def run_test(
     say: Say = lambda notice: None,
     watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
     issued: list[ScheduledOperation] | None = None,
+    repeats_failure: bool = True,
 ) -> Results:
     """Run the test in this process and return its results. The context manager from `watch` encloses the run.
 
     Raises `UsageError` if the system cannot run in the test's environment. For `local`, this process must be in a
     private namespace. The operations of the main phase are appended to `issued`. For real nodes, this disables proxies
-    in `os.environ`.
+    in `os.environ`. With `repeats_failure`, a simulated program that fails is run again to compare the digests.
     """
     if not ENVIRONMENTS[test.environment].is_simulated:
         ignore_proxies()
@@ -50,8 +54,16 @@ def run_test(
         say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")
     _warn_about_workload(test, say)
     environment = choose_environment.create_environment(test, system, directory.path, say)
+    may_leak = environment.is_simulated and environment.has_processes
+    run_again = partial(_run_again, test, say) if may_leak and repeats_failure else None
     with watch(environment):
-        return run(test, environment, system, directory, issued)
+        return run(test, environment, system, directory, issued, run_again)
+
+
+def _run_again(test: Test, say: Say) -> Results:
+    say("the run failed; simulating it again to check that it repeats")
+    with tempfile.TemporaryDirectory(prefix="splitbrain-") as scratch:
+        return run_test(test, RunDirectory(Path(scratch), Path(scratch)), repeats_failure=False)
 
 
 def _warn_about_workload(test: Test, say: Say) -> None:

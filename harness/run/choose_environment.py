@@ -13,10 +13,11 @@ from splitbrain.harness import undo_log
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.nemesis.layered_faults import select_layers
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
@@ -94,22 +95,29 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
         from splitbrain.harness.environments.ssh.hosts_option import parse_ssh_hosts
 
         return SshEnvironment(parse_ssh_hosts(test.hosts or ""), say, system, ssh_access(test), test.clock, layers)
-    if not system.supports_simulation:
-        raise _build_cannot_simulate_error(system)
-    return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))
+    if has_built_in_nodes(system):
+        return SimEnvironment(test.nodes, say, system, test.seed, directory, not test.needs(Capability.DISK))
+    _require_simulated_programs(test.system)
+    from splitbrain.harness.environments.sim_programs.environment import ProgramEnvironment
+
+    has_disk_faults = test.needs(Capability.DISK) and ("disk" in layers or Capability.DISK not in system.lacks)
+    return ProgramEnvironment(test.nodes, say, system, test.system, test.seed, has_disk_faults)
 
 
 def require_possible(test: Test) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
-    system = SYSTEMS.find(test.system)
-    if test.environment == SimEnvironment.name and not system.supports_simulation:
-        raise _build_cannot_simulate_error(system)
+    if is_simulated_program(SYSTEMS.find(test.system), test.environment):
+        _require_simulated_programs(test.system)
     if test.environment == "ssh":
         ssh_access(test)
 
 
-def _build_cannot_simulate_error(system: System | type[System]) -> UsageError:
-    return UsageError(f"--env sim: {system.name} has no simulated node; choose docker, local or ssh")
+def _require_simulated_programs(system: str) -> None:
+    """Raise `UsageError` unless the simulator may be able to run the commands of the system with that name."""
+    if system in SYSTEMS:
+        raise UsageError(f"--env sim: {system} is not written in Python; choose docker, local or ssh")
+    if reason := availability.why_unavailable():
+        raise UsageError(f"--env sim: {reason}")
 
 
 def ssh_access(test: Test) -> SshAccess:

@@ -11,7 +11,7 @@ from typing import Any
 
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.base import Connections, Environment, Node
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
@@ -68,6 +68,12 @@ async def run_custom_checks(
 ) -> dict[str, Check]:
     """Fetch the logs to `run`, run the system's checks one after the other, and return their rows by name."""
     await environment.fetch(run)
+    return await environment.call_adapter(_run_checks, system, environment, events, run, has_recovered)
+
+
+async def _run_checks(
+    system: System, environment: Connections, events: Sequence[Event], run: Path, has_recovered: bool
+) -> dict[str, Check]:
     logs = _NodeLogs(run, environment.nodes)
     rows = {}
     for declared in custom_check.list_checks(system):
@@ -80,11 +86,13 @@ async def _run_with_timeout(
     declared: Declared, system: System, events: Sequence[Event], logs: _NodeLogs, nodes: Sequence[NodeLocation]
 ) -> Check:
     """Run one check in a thread, and return its row."""
-    import asyncio  # imported late, since simulated runs do not need it
+    import asyncio  # imported late, since most simulated runs do not need it
+    import threading
 
     from splitbrain.harness.systems.client_threads_and_loops import in_client_thread
 
     def call() -> Check:
+        threading.current_thread().name = f"the custom check {declared.name}"
         try:
             # An instance in `System.checks` belongs to the class, and so to every run in this process.
             check = declared() if isinstance(declared, type) else copy.copy(declared)

@@ -44,7 +44,8 @@ class Results(msgspec.Struct, frozen=True):
     count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
     scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
     `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
-    in the history, in seconds, at which `--fail-fast` saw a violation.
+    in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
+    Python and the libraries, and a failure `is_repeatable` if a second run had the same digest.
     """
 
     verdict: Verdict
@@ -69,6 +70,8 @@ class Results(msgspec.Struct, frozen=True):
     exits: Sequence[ExitRow] = ()
     rounds: Sequence[Round] | UnsetType = UNSET
     ended_early: float | UnsetType = UNSET
+    versions: Mapping[str, str] | UnsetType = UNSET
+    is_repeatable: bool | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:

@@ -6,7 +6,7 @@ version, are therefore read first, before the rest is decoded. `harness.run.buil
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, TypeVar
 
@@ -46,7 +46,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
     seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None for a run on
-    real nodes.
+    real nodes. That of a simulated program depends on the `versions` of Python and of the libraries.
     """
 
     format: Integer
@@ -56,6 +56,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     digest: str | None
     definition: Test
     schedule: Schedule
+    versions: Mapping[str, str] | msgspec.UnsetType = msgspec.UNSET
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
@@ -72,6 +73,7 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         digest=results.digest if results else None,
         definition=test,
         schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
+        versions=results.versions if results else msgspec.UNSET,
     )
 
 

@@ -15,7 +15,7 @@ from splitbrain.harness.nemesis.layered_faults import (
     select_layers,
 )
 from splitbrain.harness.nemesis.select_faults import RecurringFault, select_possible_faults
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.test import Test
 
 
@@ -24,7 +24,7 @@ def select_run_faults(
     system: System | type[System],
     environment: str,
     capabilities: frozenset[Capability],
-    obstacles: Mapping[Capability, str],
+    obstacles: Mapping[str, str],
 ) -> tuple[Sequence[RecurringFault], dict[str, str]]:
     """Return the faults that can be injected, and the reason for each skipped fault or kind.
 
@@ -33,7 +33,7 @@ def select_run_faults(
     """
     layers = select_layers(system, test.clock, test.nemesis)
     omitted = describe_omitted(system, test.clock, layers)
-    hints = {capability: omitted[name] for name in omitted for capability in layer_capabilities([name])}
+    hints: dict[str, str] = {capability: omitted[name] for name in omitted for capability in layer_capabilities([name])}
     optional = {
         name: reason
         for name in test.optional_faults or ()
@@ -45,7 +45,7 @@ def select_run_faults(
         f"{system.name} on {environment}" if system.lacks else environment,
         system.has_leader,
         {**hints, **obstacles},
-        system.has_raft_traces,
+        system.has_raft_traces and not is_simulated_program(system, environment),
         layer_capabilities(layers),
     )
     alternates = system.has_leader and system.followers_may_read and len(test.nodes) > 2

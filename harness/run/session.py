@@ -142,7 +142,7 @@ class Session:
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
             self.findings.began_ns = self.environment.now_ns()
-            if self.test.fail_fast and self.environment.is_simulated and self.findings.traces is not None:
+            if self.test.fail_fast and not self.environment.has_processes and self.findings.traces is not None:
                 self.environment.spawn(self._violation_watch.watch_traces(self.findings.traces))
             await self._test_cluster(cluster, driver, injector, faults)
         await self._collect_findings(workers)
@@ -177,13 +177,14 @@ class Session:
         Raises `EnvironmentFailure` if it does not form within the startup timeout.
         """
         cluster = Cluster(self.environment, self.system)
-        if not self.environment.is_simulated and self.findings.exit_policy.fails_on_signals:
+        if self.environment.has_processes and self.findings.exit_policy.fails_on_signals:
             self.findings.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
-        if not self.environment.is_simulated:  # simulated nodes have no processes to monitor
-            self.environment.spawn(foreign_processes.watch_ports(self.environment))
+        if self.environment.has_processes:
             self.environment.spawn(self._exit_watch.poll_forever())
+        if not self.environment.is_simulated:
+            self.environment.spawn(foreign_processes.watch_ports(self.environment))
             self.environment.spawn(foreign_processes.watch_layers(self.environment))
         return cluster
 
@@ -235,13 +236,16 @@ class Session:
         """
         findings, deadline_ns = self.findings, self._deadline_ns(limit_s)
         findings.unrecovered = await cluster.wait_healthy(limit_s)
-        if not self.environment.is_simulated:
+        if self.environment.has_processes:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
             reserve_s = min(_MIN_FINAL_ATTEMPTS * self.test.operation_timeout_s, limit_s)
             deadline_ns = 0 if findings.unrecovered else max(deadline_ns, self._deadline_ns(reserve_s))
         findings.unserved = await self._request_all_keys(driver, deadline_ns)
         if not (findings.unrecovered or findings.unserved):
-            findings.unrecovered = await self.system.probe_after_recovery(self.environment.admin_connections, limit_s)
+            connections = self.environment.admin_connections
+            findings.unrecovered = await connections.call_adapter(
+                self.system.probe_after_recovery, connections, limit_s
+            )
         if findings.unrecovered or findings.unserved:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
@@ -257,8 +261,8 @@ class Session:
             await self._run_final_phase(cluster, driver, limit_s)
 
     async def _run_custom_checks(self) -> None:
-        """Run the adapter's checks, if it has any. They need real nodes."""
-        if self.findings.custom_checks and not self.environment.is_simulated:
+        """Run the adapter's checks, if it has any. They need nodes with logs and addresses."""
+        if self.findings.custom_checks and self.environment.has_processes:
             self.findings.custom_checks = await run_custom_checks(
                 self.system, self.environment, self.recorder.events(), self.directory.path, self._has_recovered
             )
@@ -307,7 +311,7 @@ class Session:
 
     async def _collect_exits(self) -> None:
         """Record the exits of nodes, and the stall limit."""
-        if self.system.node_exit_is_failure or not self.environment.is_simulated:
+        if self.system.node_exit_is_failure or self.environment.has_processes:
             await self._exit_watch.poll()
             self.findings.exits = [*self._exit_watch.exits]
         self.findings.stall_limit_s = self.system.stall_limit_s
@@ -319,7 +323,7 @@ class Session:
         """
         environment = self.environment
         await driver.drive(nemesis(random_schedule.final_generator(faults)))
-        if self.system.expected_exits and not environment.is_simulated:
+        if self.system.expected_exits and environment.has_processes:
             await self._exit_watch.poll()
             last_exits = {node_exit.node: node_exit for node_exit in self._exit_watch.exits}
             is_expected = self.findings.exit_policy.is_expected
@@ -347,7 +351,7 @@ class Session:
 
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
-        if self.environment.is_simulated:
+        if not self.environment.has_processes:
             return availability_from_history.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
@@ -356,7 +360,7 @@ class Session:
         await self._collect_exits()
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
-        self.findings.blocking = await self.system.finish()
+        self.findings.blocking = await self.environment.call_adapter(self.system.finish)
 
     def _select_closing_faults(self, faults: Sequence[RecurringFault]) -> list[str]:
         """Return the names of the faults to inject once more after recovery.
@@ -368,7 +372,7 @@ class Session:
             has_clocks = any(window.asked == ClockFault.closing for window in self.test.schedule)
         else:  # real nodes take longer to boot than the clock fault lasts
             is_unlimited = any(fault.fault is ClockFault and not fault.given for fault in faults)
-            has_clocks = self.environment.is_simulated and is_unlimited
+            has_clocks = not self.environment.has_processes and is_unlimited
         if not any(fault.fault is RestartFault for fault in faults):
             return []
         return [ClockFault.name, RestartFault.name] if has_clocks else [RestartFault.name]
@@ -502,7 +506,7 @@ class Session:
         """Return the worker of a thread. Threads are assigned to nodes round-robin."""
         node, limit_s = self.test.nodes[thread % len(self.test.nodes)], self.test.operation_timeout_s
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
-        return Worker(lambda: self.system.open_client(self.environment, node, limit_s), carry_out)
+        return Worker(lambda: self.environment.create_client(self.system.open_client, node, limit_s), carry_out)
 
     async def _execute_scripted(self, client: Client, operation: Event) -> Completion:
         """Execute a scripted operation. Raises `UsageError` if the workload does not understand it."""

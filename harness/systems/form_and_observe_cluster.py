@@ -70,7 +70,8 @@ class Cluster(msgspec.Struct, frozen=True):
         """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
 
         async def ask(node: Node) -> NodeStatus | None:
-            return await self.system.ask_status(self.environment.admin_connections, node, self.system.status_timeout_s)
+            connections, system = self.environment.admin_connections, self.system
+            return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)
 
         answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
         return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
@@ -105,7 +106,7 @@ class Cluster(msgspec.Struct, frozen=True):
                     details = [
                         diagnosis or problem,
                         *await self._describe_last_output(self.environment.nodes, "last printed"),
-                        *self._describe_status_timeouts(),
+                        *await self._describe_status_timeouts(),
                         f"if it needs longer, raise {describe_setting('startup_timeout')}",
                     ]
                     return f"the cluster did not form within {limit_s:g} s: {'; '.join(details)}"
@@ -118,7 +119,7 @@ class Cluster(msgspec.Struct, frozen=True):
         `UsageError` and `EnvironmentFailure` propagate.
         """
         try:
-            await self.system.join(self.environment)
+            await self.environment.call_adapter(self.system.join, self.environment)
         except (UsageError, EnvironmentFailure):
             raise
         except Exception as error:  # noqa: BLE001 - the system's own code, which may need nodes that are not ready
@@ -148,7 +149,7 @@ class Cluster(msgspec.Struct, frozen=True):
                 if await self._has_lost_node([node for node in nodes if node not in statuses]):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
-                return Problem.joined([problem, *await self._describe_exits(), *self._describe_status_timeouts()])
+                return Problem.joined([problem, *await self._describe_exits(), *await self._describe_status_timeouts()])
             await self.environment.sleep(_POLL_S)
 
     async def _has_lost_node(self, silent: Sequence[Node]) -> bool:
@@ -167,9 +168,10 @@ class Cluster(msgspec.Struct, frozen=True):
                 return True
         return False
 
-    def _describe_status_timeouts(self) -> list[Problem]:
+    async def _describe_status_timeouts(self) -> list[Problem]:
         """Return a hint if `status` timed out on any node. It has no rule, so it does not change a signature."""
-        nodes, limit_s = ", ".join(self.system.list_status_timeouts()), self.system.status_timeout_s
+        nodes = ", ".join(await self.environment.call_adapter(_list_status_timeouts, self.system))
+        limit_s = self.system.status_timeout_s
         hint = (
             f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
         )
@@ -207,6 +209,10 @@ class Cluster(msgspec.Struct, frozen=True):
             )
             for text, group in groups.items()
         ]
+
+
+async def _list_status_timeouts(system: System) -> list[Node]:
+    return system.list_status_timeouts()
 
 
 def _find_lagging_nodes(statuses: Mapping[Node, NodeStatus], target_by_term: dict[int, int]) -> Problem | None:

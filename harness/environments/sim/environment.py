@@ -1,16 +1,14 @@
-"""The `sim` environment: implements the interfaces of `base` with the simulated network, servers and disks."""
+"""The `sim` environment for the built-in Raft, whose nodes are objects in this process."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import ClassVar
 
 from splitbrain.harness.agent.measurement_types import DiskCounts, ProcessExit, Slowdown
-from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.base import (
     CallFailed,
     Capability,
@@ -18,15 +16,12 @@ from splitbrain.harness.environments.base import (
     ConnectFailed,
     Connection,
     DiskSetting,
-    Environment,
-    Grudge,
     Node,
     NodeObservation,
-    Pair,
 )
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
-from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.admin_connections import AdminConnections
+from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile
@@ -34,7 +29,6 @@ from splitbrain.harness.environments.sim.raft_server import TICK_NS, ReplyCallba
 from splitbrain.harness.environments.sim.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.environments.sim.recorded_server import RecordedServer, note_drop
 from splitbrain.harness.environments.sim.recording import Recording
-from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
@@ -45,13 +39,13 @@ from splitbrain.raft_impl.trace import TraceRecord
 _NS_PER_MS = 1_000_000
 
 
-class SimEnvironment(SimRuntime, Environment):
+class SimEnvironment(SimulatedEnvironment):
     """Simulated nodes. `seed` determines everything that happens; traces go to `directory/<node>/trace.jsonl`.
 
     With `sound_disks`, disk faults cannot be injected.
     """
 
-    name: ClassVar[str] = "sim"
+    has_processes = False
     capabilities = frozenset(Capability) - {
         Capability.MEMORY,
         Capability.CPU_QUOTA,
@@ -70,14 +64,10 @@ class SimEnvironment(SimRuntime, Environment):
         sound_disks: bool = False,
     ) -> None:
         assert isinstance(system, Raft), "only the built-in Raft has simulated nodes"
-        SimRuntime.__init__(self, Loop())
-        Environment.__init__(self, nodes, say)
+        super().__init__(nodes, say, seed)
         self._system = system
-        self._seed = seed
         self._directory = directory
         self._sound_disks = sound_disks
-        self._digest = Digest()
-        self.network = SimNetwork(self._loop, seed)
         self.servers: dict[Node, SimServer] = {}
         self._traces: list[SimTraceFile] = []
         self._next_connection = 0
@@ -147,9 +137,6 @@ class SimEnvironment(SimRuntime, Environment):
                 trace.close()
         return True
 
-    def cleanup_record(self) -> None:
-        return None
-
     async def start(self, node: Node) -> None:
         self.servers[node].start()
 
@@ -171,27 +158,8 @@ class SimEnvironment(SimRuntime, Environment):
     async def slow(self, node: Node, share: float) -> None:
         self.servers[node].slow(share)
 
-    async def consume_memory(self, node: Node, megabytes: int) -> None:
-        raise EnvironmentFailure("memory pressure cannot be simulated")
-
-    async def cut(self, grudge: Grudge) -> None:
-        self.network.cut(grudge)
-
-    async def isolate(self, node: Node | None) -> None:
-        self.network.isolate(node, self.nodes)
-
     async def redeliver_packets(self, node: Node, within_s: float) -> bool:
         return self.servers[node].redeliver_packets(int(within_s * 1e9))
-
-    async def cut_clients(self, nodes: Iterable[Node]) -> None:
-        self.network.cut_clients(nodes)
-
-    async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
-        """See `FaultActions.shape`. While any node is shaped, some packets of all clients also arrive late."""
-        for node in self.nodes:
-            peers = [peer for peer in self.nodes if peer != node]
-            self.network.shape(node, peers, traffic.get(node, Traffic()))
-        self.network.loses_requests = any(shaping != Traffic() for shaping in traffic.values())
 
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
         self.servers[node].set_clock(setting)
@@ -211,24 +179,16 @@ class SimEnvironment(SimRuntime, Environment):
 
     # -- evidence
 
-    @property
-    def digest(self) -> Digest:
-        return self._digest
-
     async def observe(self, node: Node) -> NodeObservation:
         server, disk = self.servers[node], self.servers[node].disk.evidence
-        return NodeObservation(
+        counts = DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread, stalled=disk.stalled)
+        observation = NodeObservation(
             pid=server.boot if server.is_running else None,
             paused=server.paused,
-            caught=self.network.caught(node),
-            probes=self.network.counts[node].probes,
-            measured=(
-                Slowdown(server.stopped_share),
-                self.network.queue_counts(node),
-                DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread, stalled=disk.stalled),
-            ),
+            measured=(Slowdown(server.stopped_share), counts),
             member=server.member,
         )
+        return self._add_network_evidence(node, observation)
 
     def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
         self._subscribers = dict.fromkeys(kinds, notify)
@@ -238,9 +198,6 @@ class SimEnvironment(SimRuntime, Environment):
 
     async def last_log_line(self, node: Node) -> str | None:
         return self.servers[node].error
-
-    async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
-        return frozenset(pair for pair in sorted(pairs) if self.network.probe(*pair))
 
     async def fetch(self, directory: Path) -> None:
         """Flush the traces, and copy them to `directory` unless they are there already. There are no logs."""

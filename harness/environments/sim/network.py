@@ -169,28 +169,34 @@ class SimNetwork:
         """Call `deliver(packet)` when the node's packet arrives at a client. Such packets are never lost."""
         self._loop.after(self._draw_client_delay_ns(node), deliver, packet)
 
-    def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> None:
-        """Apply the active faults to an arriving packet, and deliver it if it survives."""
+    def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> bool:
+        """Apply the active faults to an arriving packet, deliver it if it survives, and return whether it does."""
         is_cut, is_isolated = source in self._grudge.get(destination, ()), self._isolated in (source, destination)
         if is_cut or is_isolated:
             self.counts[destination].dropped += is_cut
             self.counts[destination].isolated += is_isolated
             self.on_drop(packet, "partition")
-        elif (link := self._shaped.get((source, destination))) is not None:
+            return False
+        if (link := self._shaped.get((source, destination))) is not None:
             delays_ns = link.delays_ns(self._loop.now_ns, len(packet) + _HEADER_BYTES)
             if not delays_ns:
                 self.on_drop(packet, "packet fault")
             for delay_ns in delays_ns:
                 self._loop.after(delay_ns, deliver, packet)
-        else:
-            deliver(packet)
+            return bool(delays_ns)
+        deliver(packet)
+        return True
 
-    def _arrive_from_client(self, delivery: tuple[Node, Delivery, object]) -> None:
-        """Deliver a client's packet, or count it as refused if the node is cut off from clients."""
-        node, deliver, packet = delivery
+    def admit_from_client(self, node: Node) -> bool:
+        """Return whether a client's packet reaches the node. If not, count it as refused."""
         if node in self._cut_from_clients:
             self.counts[node].refused += 1
-        else:
+            return False
+        return True
+
+    def _arrive_from_client(self, delivery: tuple[Node, Delivery, object]) -> None:
+        node, deliver, packet = delivery
+        if self.admit_from_client(node):
             deliver(packet)
 
     def _draw_client_delay_ns(self, node: Node) -> int:

@@ -178,9 +178,9 @@ class SshEnvironment(AgentEnvironment):
     def _control_port(self, node: Node) -> int:
         return self._server_ports[node]
 
-    async def find_obstacles(self) -> Mapping[Capability, str]:
-        no_logs = {Capability.LOGS: "the output of a systemd service goes to the journal, which is not followed"}
-        return {**await super().find_obstacles(), **(no_logs if self._system.service else {})}
+    async def find_obstacles(self) -> Mapping[str, str]:
+        reason = "the output of a systemd service goes to the journal, which is not followed"
+        return {**await super().find_obstacles(), **({Capability.LOGS: reason} if self._system.service else {})}
 
     def _agent_command(self, node: Node) -> list[str]:
         unit = self._system.service

@@ -77,10 +77,12 @@ def custom_fault_type(fault_name: str) -> type[CustomFault]:
 async def stop_abandoned_faults(environment: Environment) -> None:
     """Stop the custom faults of a run that ends early, and report those that cannot be stopped.
 
-    Removing the nodes undoes built-in faults, but a custom fault may outlive the run. Its `stop` may need the node, or
-    a majority, so the faults that would prevent that are undone first.
+    Removing the nodes undoes built-in faults, but on real nodes a custom fault may outlive the run. Its `stop` may
+    need the node, or a majority, so the faults that would prevent that are undone first.
     """
-    if Capability.CUSTOM not in environment.capabilities or not environment.custom_faults.is_any_active:
+    if environment.is_simulated or Capability.CUSTOM not in environment.capabilities:
+        return
+    if not environment.custom_faults.is_any_active:
         return
     repairs: list[Callable[[], Awaitable[object]]] = [
         environment.heal,

@@ -98,7 +98,7 @@ class FaultyDisks(Injection, frozen=True):
             await environment.set_disk(node, DiskSetting())
             await environment.start(node)
 
-        if self.setting.volatile and not environment.is_simulated:
+        if self.setting.volatile and environment.has_processes:
             await self._prepare_power_failure(environment)
             # Real nodes take time to kill, and one that was back early would recover its data from the others.
             await environment.on_all(self.nodes, environment.kill)

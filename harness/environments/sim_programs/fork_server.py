@@ -1,0 +1,264 @@
+"""Start a fork server, have it import modules, and fork simulated processes from it."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from random import Random
+from typing import Any, Final, NamedTuple
+
+from splitbrain.harness.agent import libc
+from splitbrain.harness.agent.launcher.notifications import Listener
+from splitbrain.harness.environments.sim_programs import system_calls
+from splitbrain.harness.environments.sim_programs.availability import describe_unsupported_python
+from splitbrain.harness.environments.sim_programs.clock import BOOT_NS, EPOCH_NS
+from splitbrain.harness.environments.sim_programs.escapes import EscapeError
+from splitbrain.harness.environments.sim_programs.lockstep import Channel
+from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
+from splitbrain.harness.environments.sim_programs.virtual_kernel import protocol
+from splitbrain.harness.errors import EnvironmentFailure
+
+_BOOT: Final = """\
+import sys
+print(sys.implementation.name, *sys.version_info[:2])
+sys.path[:] = [*filter(None, sys.path), sys.argv[1]]
+from virtual_kernel.fork_server import serve
+sys.path.pop()
+serve()
+"""
+_START_TIMEOUT_S: Final = 120.0
+_NO_RANDOM_ADDRESSES, _QUERY_PERSONALITY = 0x40000, 0xFFFFFFFF
+_MAX_ERROR_BYTES: Final = 1 << 16
+
+
+class Interpreter(NamedTuple):
+    """How a fork server is started. `hidden_names` are the environment variables that only its processes get."""
+
+    executable: str
+    flags: tuple[str, ...]
+    variables: tuple[tuple[str, str], ...]
+    hidden_names: frozenset[str]
+
+
+class _ServerMachine:
+    """The `Machine` of a fork server. While it `is_preloading`, nothing may depend on a node."""
+
+    def __init__(self) -> None:
+        self.opened_paths: set[str] = set()
+        self.has_compiled = False
+        self.is_preloading = False
+
+    def require_node(self) -> None:
+        if self.is_preloading:
+            raise EscapeError("an import depends on the node")
+
+    def read_clock_ns(self, is_wall: bool) -> int:
+        return EPOCH_NS if is_wall else BOOT_NS
+
+    def before_open(self, path: str, given_path: str, flags: int) -> None:
+        self.opened_paths.add(given_path)
+        if not given_path.startswith("/") or given_path.endswith("random"):
+            self.require_node()
+
+    def before_name_change(self) -> None:
+        self.has_compiled = True  # CPython renames each `.pyc` file into place
+
+    def before_truncation(self, path: str, size: int) -> None:
+        self.require_node()
+
+    def before_synchronous_write(self, path: str) -> None:
+        self.require_node()
+
+    def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
+        answer(0)
+        return False
+
+
+class _GuardedRandom(Random):
+    """The entropy of a fork server, which an import must not draw: all nodes would get the same."""
+
+    machine: _ServerMachine
+
+    def randbytes(self, n: int) -> bytes:
+        self.machine.require_node()
+        return super().randbytes(n)
+
+
+class ForkServer:
+    """A process with the virtual kernel. Raises `EscapeError` if it cannot be started with this interpreter."""
+
+    def __init__(self, interpreter: Interpreter) -> None:
+        self.is_reusable = False
+        """False during a request, so that a server whose request was interrupted is not used again."""
+        self._machine, entropy = _ServerMachine(), _GuardedRandom(0)
+        entropy.machine = self._machine
+        self._handler = CallHandler(self._machine, entropy)
+        self._requests, their_requests = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._descriptors, their_descriptors = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._descriptors.settimeout(_START_TIMEOUT_S)
+        with their_requests, their_descriptors, open(os.memfd_create("errors"), "w+b") as errors:
+            self._process = _spawn(interpreter, their_requests, their_descriptors, errors.fileno())
+            their_requests.close()
+            their_descriptors.close()
+            try:
+                self.version, self.search_path = self._set_up(interpreter)
+            except (EOFError, OSError):
+                self.close()
+                lines = os.pread(errors.fileno(), _MAX_ERROR_BYTES, 0).decode(errors="replace").splitlines()
+                raise EscapeError(f"{interpreter.executable} cannot run the simulator: {''.join(lines[-1:])}") from None
+            except BaseException:
+                self.close()
+                raise
+
+    def _set_up(self, interpreter: Interpreter) -> tuple[str, list[str]]:
+        """Check the interpreter's version and have the filter installed. Return the version, and `sys.path`."""
+        greeting = b""
+        while not greeting.endswith(b"\n"):
+            greeting += self._descriptors.recv(100) or _raise_eof()
+        implementation, *version = greeting.decode().split()
+        if reason := describe_unsupported_python(implementation, tuple(map(int, version))):
+            raise EscapeError(reason)
+        greenlet = find_spec("greenlet")
+        greenlet_directory = str(Path(greenlet.origin or "").parents[1]) if greenlet else ""
+        settings = system_calls.build_filter(), list(system_calls.plan_vdso_patches()), greenlet_directory
+        protocol.send_message(self._requests.send, settings)
+        with open(create_environ_file(dict.fromkeys(interpreter.hidden_names, "")), "rb") as names:
+            socket.send_fds(self._descriptors, [b"."], [names.fileno()])
+        _, listeners, _, _ = socket.recv_fds(self._descriptors, 1, 1, socket.MSG_CMSG_CLOEXEC)
+        self._listener = Listener(listeners[0] if listeners else _raise_eof())
+        self._channel = Channel(self._requests, self.pid, self._listener, self._handler, None)
+        full_version, search_path = self._channel.receive()
+        return full_version.split()[0], search_path
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
+    def opened_paths(self) -> set[str]:
+        return self._machine.opened_paths
+
+    @property
+    def has_compiled(self) -> bool:
+        """Whether it has compiled a module, which leaves another heap than loading the result does."""
+        return self._machine.has_compiled
+
+    def preload(self, name: str, is_trusted: bool) -> bool:
+        """Import a module, and return whether that was possible for all nodes. If not, the server is unusable."""
+        self._machine.is_preloading = not is_trusted
+        self._channel.send((name, is_trusted))
+        try:
+            self._channel.receive()
+        except (EOFError, EscapeError):
+            return False
+        self._machine.is_preloading = False
+        return True
+
+    def finish_preloading(self) -> None:
+        self._request(None, self._handler)
+
+    def fork(self, descriptors: Sequence[int], handler: CallHandler) -> Channel:
+        """Return the channel to a new process. It gets its environment file, its log and the nodes' directories."""
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        traceback_file = os.memfd_create("traceback")
+        with theirs:
+            self.is_reusable = False
+            socket.send_fds(self._descriptors, [b"."], [theirs.fileno(), traceback_file, *descriptors])
+        return Channel(ours, self._request(0, handler), self._listener, handler, traceback_file)
+
+    def kill(self, channel: Channel) -> int:
+        """Kill a process unless it has ended. Return its exit code, or -N after signal N."""
+        with suppress(ProcessLookupError):
+            os.kill(channel.pid, signal.SIGKILL)
+        try:
+            return os.waitstatus_to_exitcode(self._request(channel.pid, self._handler))
+        finally:
+            channel.close()
+
+    def _request(self, pid: int | None, handler: CallHandler) -> Any:  # noqa: ANN401
+        """Ask for a fork, or for a child's status. A new child may make system calls before the server replies."""
+        self.is_reusable, self._channel.handler = False, handler
+        self._channel.send(pid)
+        try:
+            reply = self._channel.receive()
+        except EOFError:
+            raise EnvironmentFailure("the simulator's fork server was killed") from None
+        self.is_reusable = True
+        return reply
+
+    def close(self) -> None:
+        """Kill the server and whatever it has started."""
+        self.is_reusable = False
+        with suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+        self._process.wait(_START_TIMEOUT_S)
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Close this process's connections to the server, which exits once no other has any."""
+        self._requests.close()
+        self._descriptors.close()
+
+
+def _raise_eof() -> Any:  # noqa: ANN401 - it never returns
+    raise EOFError
+
+
+def _spawn(
+    interpreter: Interpreter, stdin: socket.socket, stdout: socket.socket, stderr: int
+) -> subprocess.Popen[bytes]:
+    """Start the server, if possible at fixed addresses, so that sets of objects have the same order in every run."""
+    command = [interpreter.executable, *interpreter.flags, "-S", "-u", "-c", _BOOT, str(Path(__file__).parent)]
+    personality = libc.call("personality", _QUERY_PERSONALITY)
+    with suppress(OSError):  # Docker's default profile forbids it
+        libc.call("personality", personality | _NO_RANDOM_ADDRESSES)
+    try:
+        return subprocess.Popen(
+            command,
+            stdin=stdin.fileno(),
+            stdout=stdout.fileno(),
+            stderr=stderr,
+            env=dict(interpreter.variables),
+            cwd="/",
+            start_new_session=True,
+        )
+    finally:
+        libc.call("personality", personality)
+
+
+def create_environ_file(variables: Mapping[str, str]) -> int:
+    """Return the descriptor of a file with these variables; see `virtual_kernel.environ`."""
+    descriptor = os.memfd_create("environ")
+    os.write(descriptor, os.fsencode("".join(["\0", *(f"{name}={value}\0" for name, value in variables.items())])))
+    return descriptor
+
+
+def start_with_preloads(interpreter: Interpreter, trusted: Iterable[str], preloads: Iterable[str]) -> ForkServer:
+    """Return a server that has imported the `trusted` modules, and the packages of `preloads` that allow it."""
+    modules, may_compile = {**dict.fromkeys(trusted, True), **dict.fromkeys(preloads, False)}, True
+    while True:
+        server = ForkServer(interpreter)
+        try:
+            failed = next((name for name, is_trusted in modules.items() if not server.preload(name, is_trusted)), None)
+            if failed is None and not (server.has_compiled and may_compile):
+                server.finish_preloading()
+                return server
+        except BaseException:
+            server.close()
+            raise
+        server.close()
+        if failed is None:
+            may_compile = False
+        else:
+            package = failed.partition(".")[0]
+            modules = {
+                name: is_trusted
+                for name, is_trusted in modules.items()
+                if name != failed and (is_trusted or name.partition(".")[0] != package)
+            }
