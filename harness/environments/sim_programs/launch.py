@@ -15,6 +15,7 @@ from splitbrain.harness.environments.sim_programs.python_command import PythonCo
 from splitbrain.harness.environments.sim_programs.server_pool import ServerLease, find_search_path
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import DIRECTORY_PREFIX, FIRST_DIRECTORY_FD
+from splitbrain.harness.errors import EnvironmentFailure
 
 _FIXED_VARIABLES: Final = {
     "PYTHONHASHSEED": "0",
@@ -111,6 +112,11 @@ class Launcher:
                 "seed": seed,
             }
         )
+        try:
+            channel.receive()  # until it is ready, its system calls could be mistaken for those of another process
+        except EOFError:
+            launch.server.kill(channel)
+            raise EnvironmentFailure(f"{host}: its process ended before the program began") from None
         return channel
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
-"""Replace the clocks of `time` and `datetime`."""
+"""Replace the clocks that Python code reads. The harness answers C code."""
 
 from __future__ import annotations
 
+import ctypes
 import time
 from datetime import UTC, datetime, tzinfo
 from typing import Any, Final
@@ -16,10 +17,12 @@ _WALL, _MONOTONIC = 0, 1
 _WALL_CLOCK_IDS: Final = (time.CLOCK_REALTIME, 5, time.CLOCK_TAI)  # 5 is CLOCK_REALTIME_COARSE
 
 _real = dict(vars(time))
+_look_up_real_function = ctypes.CDLL.__getitem__
 
 
 def _read_clock(clock: int) -> int:
-    channel.require_node()
+    if clock == _WALL:  # a library may test the monotonic clock when it is imported, but cannot depend on its value
+        channel.require_node()
     scheduler.count_busy_work(1)
     scheduler.clock_reads[clock] += 1
     scheduler.now_ns += _TICK_NS
@@ -70,6 +73,18 @@ def _read_datetime(cls: type[datetime], tz: tzinfo | None = None) -> datetime:
     return cls.fromtimestamp(_read_wall_s(), tz)
 
 
+@ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_int, ctypes.c_void_p)
+def _clock_gettime(clock_id: int, address: int) -> int:
+    (ctypes.c_long * 2).from_address(address)[:] = divmod(_read_by_id_ns(clock_id), 10**9)
+    return 0
+
+
+def _look_up_function(library: ctypes.CDLL, name: str) -> Any:
+    """Return a function of a C library. Programs that call `clock_gettime` through ctypes do so very often."""
+    function = _look_up_real_function(library, name)
+    return type(function)(ctypes.cast(_clock_gettime, ctypes.c_void_p).value) if name == "clock_gettime" else function
+
+
 def install() -> None:
     functions = {
         "time": _read_wall_s,
@@ -83,5 +98,6 @@ def install() -> None:
     for name in ("monotonic", "perf_counter", "process_time", "thread_time"):
         functions |= {name: _read_monotonic_s, f"{name}_ns": _read_monotonic_ns}
     replace_functions(time, functions | {name: _default_to_now(name) for name in ("gmtime", "localtime", "ctime")})
+    replace_method(ctypes.CDLL, "__getitem__", _look_up_function)
     replace_method(datetime, "now", classmethod(_read_datetime))
     replace_method(datetime, "utcnow", classmethod(lambda cls: _read_datetime(cls, UTC).replace(tzinfo=None)))

@@ -166,6 +166,7 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     os.chdir(settings["directory"])
     os.environ.update(settings["variables"])
     if settings["executable"] is not None:
+        channel.send(None)
         processes.execute_for_real(settings["executable"], settings["arguments"], dict(os.environ))
     seed = settings["seed"]
     processes.start(settings["pid"], seed)
@@ -174,4 +175,5 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     endpoints.start(settings["addresses"][settings["host"]], seed, settings["has_harness_socket"])
     vars(sys.modules["tempfile"])["tempdir"] = None
     vars(sys.modules["platform"])["_uname_cache"] = None
+    channel.send(None)
     scheduler.run_steps(partial(program.run, settings["arguments"], settings["search_path"]), seed + 1, greenlet)
