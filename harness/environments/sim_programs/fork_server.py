@@ -34,6 +34,7 @@ serve()
 """
 _START_TIMEOUT_S: Final = 120.0
 _NO_RANDOM_ADDRESSES, _QUERY_PERSONALITY = 0x40000, 0xFFFFFFFF
+_MAX_HASH_SEED_BYTES: Final = 64
 _MAX_ERROR_BYTES: Final = 1 << 16
 
 
@@ -81,12 +82,16 @@ class _ServerMachine:
 
 
 class _GuardedRandom(Random):
-    """The entropy of a fork server, which an import must not draw: all nodes would get the same."""
+    """The entropy of a fork server, which all nodes would share.
+
+    C code may seed its hash tables from it when it is imported, but a `random.Random` must not be seeded.
+    """
 
     machine: _ServerMachine
 
     def randbytes(self, n: int) -> bytes:
-        self.machine.require_node()
+        if n > _MAX_HASH_SEED_BYTES:
+            self.machine.require_node()
         return super().randbytes(n)
 
 

@@ -198,8 +198,9 @@ class CallHandler:
             path = _find_mapped_file(call.thread, target)
         elif number in (_FSYNC, _FDATASYNC):
             path = _find_descriptor(call.thread, target)
-        if path is not None and not (os.path.isfile(path) or os.path.isdir(path)):
-            call.continue_call()
+        is_misaligned = number == _MSYNC and target % _PAGE_BYTES
+        if is_misaligned or (path is not None and not (os.path.isfile(path) or os.path.isdir(path))):
+            call.continue_call()  # the real kernel knows what to answer
             return False
         return self._machine.begin_sync(path, call.return_error)  # an error of 0 is success
 

@@ -93,11 +93,17 @@ class Transport:
         def deliver(node: Node, _: bytes) -> None:
             if (binding := self._find_binding(node, SOCK_DGRAM, destination)) is not None:
                 binding.owner.post("socket", "receive_datagram", binding.socket, data, source)
+            elif not is_broadcast and not self._network.is_cut(node, owner.node):
+                self._report_unreachable_port(owner, source, destination)
 
         is_broadcast = destination[0].endswith(".255")
         for node in self._nodes.values() if is_broadcast else filter(None, [self._route(owner.node, destination[0])]):
             link = owner.node, node
             self._send_packet(link, partial(self._admit, link, partial(deliver, node)), data)
+
+    def _report_unreachable_port(self, owner: SocketOwner, source: Address, destination: Address) -> None:
+        if (binding := self._find_binding(owner.node, SOCK_DGRAM, source)) is not None and binding.owner is owner:
+            owner.post("socket", "receive_port_unreachable", binding.socket, destination)
 
     def connect(self, owner: SocketOwner, socket: int, local: Address, remote: Address) -> None:
         if (node := self._route(owner.node, remote[0])) is None:

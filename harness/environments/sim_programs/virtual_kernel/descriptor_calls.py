@@ -88,7 +88,7 @@ def _set_blocking(descriptor: int, is_blocking: bool) -> None:
 
 
 def _control_file(file: Any, command: int, argument: Any = 0) -> Any:
-    target = descriptors.get(file if isinstance(file, int) else file.fileno())
+    target = descriptors.get(polling.to_descriptor(file))
     if isinstance(target, endpoints.Endpoint) and command == fcntl.F_GETFL:
         return os.O_RDWR | (os.O_NONBLOCK if target.is_nonblocking else 0)
     if isinstance(target, endpoints.Endpoint) and command == fcntl.F_SETFL:
@@ -98,7 +98,7 @@ def _control_file(file: Any, command: int, argument: Any = 0) -> Any:
 
 
 def _control_device(file: Any, request: int, argument: Any = 0, may_mutate: bool = True) -> Any:
-    if (target := descriptors.get(file if isinstance(file, int) else file.fileno())) is None:
+    if (target := descriptors.get(polling.to_descriptor(file))) is None:
         return _real_ioctl(file, request, argument, may_mutate)
     if request != _FIONREAD:
         channel.refuse(f"it makes the ioctl {request:#x} on a socket")

@@ -155,8 +155,10 @@ class Endpoint:
             source = self._choose_source(destination[0])
             if (receiver := _find_receiver(self.kind, *destination)) is None:
                 channel.emit("datagram", source, destination, data)
-            else:
+            elif receiver.remote in (None, source):
                 receiver.receive_datagram(data, source)
+            else:
+                self.receive_port_unreachable(destination)
 
     def shut_down_writing(self) -> None:
         if not self.is_write_closed:
@@ -228,6 +230,12 @@ class Endpoint:
     def receive_datagram(self, data: bytes, source: Address | None) -> None:
         if source is None or self.remote in (None, source):
             self.queue.append((data, source))
+            self.wake_waiters()
+
+    def receive_port_unreachable(self, destination: Address) -> None:
+        """Note that nothing listens where a datagram was sent. Only a connected socket learns of that."""
+        if self.remote == destination:
+            self.error = errno.ECONNREFUSED
             self.wake_waiters()
 
     def receive_end(self) -> None:

@@ -19,6 +19,7 @@ from . import scheduler
 from .clocks import peek_wall_ns
 from .endpoints import build_error
 from .patching import replace_functions
+from .polling import to_descriptor
 
 _DAY_NS: Final = 86_400 * 10**9
 _REAL_TIMES_NS: Final = range(time.time_ns() - _DAY_NS, time.time_ns() + 365 * _DAY_NS)
@@ -37,7 +38,7 @@ _syncing: list[scheduler.Thread] = []
 
 def _sync(fd: Any) -> None:
     """Wait for the simulated disk, while other threads go on."""
-    descriptor = fd if isinstance(fd, int) else fd.fileno()
+    descriptor = to_descriptor(fd)
     channel.require_node()
     if channel.is_forked_child or stat.S_IFMT(_real["fstat"](descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
         _real["fsync"](descriptor)  # the harness answers it, as it does for C code
@@ -67,15 +68,16 @@ def _get_status(path: Any, *, dir_fd: int | None = None, follow_symlinks: bool =
     status = _real["stat"](path, **options)
     if status.st_dev != _device or (stat.S_IFMT(status.st_mode) not in (stat.S_IFREG, stat.S_IFDIR)):
         return status
-    time_ns = status.st_mtime_ns
-    if time_ns in _REAL_TIMES_NS:
-        time_ns = peek_wall_ns()
+    modified_ns = peek_wall_ns() if status.st_mtime_ns in _REAL_TIMES_NS else status.st_mtime_ns
+    accessed_ns = modified_ns if status.st_atime_ns in _REAL_TIMES_NS else status.st_atime_ns
+    if modified_ns != status.st_mtime_ns:
         with suppress(OSError):
-            _real["utime"](path, ns=(time_ns, time_ns), **options)
+            _real["utime"](path, ns=(accessed_ns, modified_ns), **options)
     fields = {name: getattr(status, name) for name in ("st_blksize", "st_blocks", "st_rdev")}
-    for name in ("st_atime", "st_mtime", "st_ctime"):
+    times_ns = {"st_atime": accessed_ns, "st_mtime": modified_ns, "st_ctime": modified_ns}
+    for name, time_ns in times_ns.items():
         fields |= {name: time_ns / 1e9, f"{name}_ns": time_ns}
-    return os.stat_result((*status[:7], *[time_ns // 10**9] * 3), fields)
+    return os.stat_result((*status[:7], *(time_ns // 10**9 for time_ns in times_ns.values())), fields)
 
 
 def _hide_real_path(path: Any) -> Any:

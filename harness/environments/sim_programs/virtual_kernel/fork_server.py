@@ -99,7 +99,7 @@ def _confine(descriptor_socket: Any, filter_program: bytes, vdso_patches: list[t
 
 def _install_kernel(greenlet_directory: str) -> ModuleType:
     """Replace the lowest modules, run `site`, and import the modules that most programs need. Return greenlet."""
-    assert not {"selectors", "socket", "threading"} & sys.modules.keys(), "they would use the real kernel"
+    sys.modules.pop("threading", None)  # some versions of ctypes import it, and it would use the real kernel
     for module in (threads, sockets, host_names, polling, descriptor_calls, clocks, signals, processes, files, environ):
         module.install()
     import_module("site").main()

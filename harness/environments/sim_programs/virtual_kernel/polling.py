@@ -6,7 +6,9 @@ Pipes and eventfds stay real. Only this process uses them, so polling them witho
 from __future__ import annotations
 
 import errno
+import os
 import select
+import stat
 from collections.abc import Callable, Iterable, Mapping
 from select import POLLERR, POLLHUP, POLLIN, POLLNVAL, POLLOUT, POLLPRI
 from typing import Any, Final, Self
@@ -23,7 +25,7 @@ _real_waits: dict[scheduler.Thread, Mapping[int, int]] = {}
 """The threads that wait for a real descriptor. C code may write to it, so it is checked before a step ends."""
 
 
-def _to_descriptor(file: Any) -> int:
+def to_descriptor(file: Any) -> int:
     if not isinstance(file, int) and not hasattr(file, "fileno"):
         raise TypeError("argument must be an int, or have a fileno() method.")
     descriptor: int = file if isinstance(file, int) else file.fileno()
@@ -75,15 +77,15 @@ class Poll:
         self._masks: dict[int, int] = {}
 
     def register(self, file: object, eventmask: int = _DEFAULT_MASK) -> None:
-        self._masks[_to_descriptor(file)] = eventmask
+        self._masks[to_descriptor(file)] = eventmask
 
     def modify(self, file: object, eventmask: int) -> None:
-        if _to_descriptor(file) not in self._masks:
+        if to_descriptor(file) not in self._masks:
             raise build_error(errno.ENOENT)
         self.register(file, eventmask)
 
     def unregister(self, file: object) -> None:
-        del self._masks[_to_descriptor(file)]
+        del self._masks[to_descriptor(file)]
 
     def poll(self, timeout: float | None = None) -> list[tuple[int, int]]:
         masks = dict(self._masks)
@@ -155,10 +157,10 @@ class Epoll:
         return self._masks
 
     def _check(self, file: object, is_registered: bool) -> int:
-        """Return the file's descriptor. Raises OSError if it is closed, or its registration is not as expected."""
+        """Return the file's descriptor. Raises OSError if it cannot be polled, or its registration is not as expected."""
         self.fileno()
-        if (descriptor := _to_descriptor(file)) not in descriptors:
-            endpoints.real_fcntl(descriptor, 1)
+        if (descriptor := to_descriptor(file)) not in descriptors and stat.S_ISREG(os.fstat(descriptor).st_mode):
+            raise build_error(errno.EPERM)
         is_known = descriptor in self._masks and self._targets[descriptor] is descriptors.get(descriptor)
         if is_known != is_registered:
             raise build_error(errno.ENOENT if is_registered else errno.EEXIST)
@@ -177,7 +179,7 @@ def _select(
 ) -> tuple[list[Any], ...]:
     if timeout_s is not None and timeout_s < 0:
         raise ValueError("timeout must be non-negative")
-    groups = [{_to_descriptor(file): file for file in files} for files in (readers, writers, others)]
+    groups = [{to_descriptor(file): file for file in files} for files in (readers, writers, others)]
     masks = dict.fromkeys(groups[2], 0) | dict.fromkeys(groups[0], POLLIN)
     masks |= {descriptor: masks.get(descriptor, 0) | POLLOUT for descriptor in groups[1]}
     if any(events & POLLNVAL for _, events in _find_ready(masks)):

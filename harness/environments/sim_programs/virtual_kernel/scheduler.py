@@ -31,7 +31,8 @@ class Thread:
         self.wait_number = 0
         """Identifies the current wait, so that the timers of earlier ones are ignored. It is 0 unless blocked."""
         self.busy_work, self.nap_ns = 0, _FIRST_NAP_NS
-        self.local_data: dict[int, Any] = {}
+        self.local_data: dict[int, tuple[dict[str, object], object]] = {}
+        """Its attributes of each `threading.local`, with a weak reference to that."""
         self.exit_callbacks: list[Callable[[], object]] = []
         self.signal_handlers: list[Callable[[], object]] = []
         self.event_loop: Any = None
@@ -70,7 +71,8 @@ def spawn(function: Callable[[], object], thread: Thread | None = None) -> Threa
         try:
             function()
         finally:
-            new.local_data.clear()
+            while new.local_data:
+                new.local_data.popitem()[1][0].clear()
             for callback in new.exit_callbacks:
                 callback()
             del threads[new.ident]

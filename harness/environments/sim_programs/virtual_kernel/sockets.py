@@ -5,6 +5,7 @@ from __future__ import annotations
 import _socket
 import errno
 import operator
+import os
 import struct
 from _socket import AF_INET, AF_UNIX, MSG_DONTWAIT, MSG_PEEK, MSG_WAITALL, SOCK_DGRAM, SOCK_STREAM, SOL_SOCKET
 from collections.abc import Iterable
@@ -46,7 +47,7 @@ class Socket:
                 channel.refuse("it opens a socket for a protocol other than TCP and UDP")
             fileno = endpoints.open_descriptor(Endpoint(family, type & ~_TYPE_FLAGS))
         elif not isinstance(endpoints.descriptors.get(fileno), Endpoint):
-            endpoints.real_fcntl(fileno, 1)  # raises unless the descriptor is open
+            os.fstat(fileno)  # raises unless the descriptor is open
             raise build_error(errno.ENOTSOCK)
         self._descriptor: int = fileno
         self._endpoint: Endpoint = endpoints.descriptors[fileno]
@@ -195,7 +196,7 @@ class Socket:
         endpoint.connect(*destination)
         if endpoint.kind == SOCK_STREAM and endpoint.is_nonblocking and not self._timeout_s:
             raise build_error(errno.EINPROGRESS)
-        if self._wait_for(POLLOUT).error:
+        if endpoint.kind == SOCK_STREAM and self._wait_for(POLLOUT).error:
             endpoint.state, endpoint.remote = NEW, None
             raise build_error(endpoint.take_error())
 
@@ -209,6 +210,8 @@ class Socket:
 
     def shutdown(self, how: int) -> None:
         endpoint = self._require_open()
+        if how not in (_socket.SHUT_RD, _socket.SHUT_WR, _socket.SHUT_RDWR):
+            raise build_error(errno.EINVAL)
         if endpoint.state == LISTENING:
             return None if how == _socket.SHUT_WR else endpoint.stop_listening()
         if endpoint.kind == SOCK_DGRAM and how != _socket.SHUT_WR:  # it wakes readers even if it fails
@@ -262,6 +265,8 @@ class Socket:
             raise build_error(errno.EMSGSIZE)
         scheduler.preempt()
         scheduler.count_busy_work(1)
+        if self._endpoint.error:
+            raise build_error(self._endpoint.take_error())
         self._endpoint.send_datagram(data, destination)
         return len(data)
 
@@ -275,7 +280,9 @@ class Socket:
             channel.refuse(f"it passes the flags {flags:#x} to recv")
         if endpoint.kind == SOCK_STREAM:
             return self._receive_from_stream(size, flags), [], 0, None
-        if not self._wait_for(POLLIN, flags).queue:
+        if self._wait_for(POLLIN, flags).error:
+            raise build_error(endpoint.take_error())
+        if not endpoint.queue:
             return b"", [], 0, None
         data, source = endpoint.queue[0] if flags & MSG_PEEK else endpoint.queue.popleft()
         return data[:size], [], _socket.MSG_TRUNC if len(data) > size else 0, source
