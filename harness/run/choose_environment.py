@@ -101,7 +101,8 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
     from splitbrain.harness.environments.sim_programs.environment import ProgramEnvironment
 
     has_disk_faults = test.needs(Capability.DISK) and ("disk" in layers or Capability.DISK not in system.lacks)
-    return ProgramEnvironment(test.nodes, say, system, test.system, test.seed, has_disk_faults)
+    keywords = {"mutant": test.mutant, "clock_base": "monotonic", "tuning": dict(test.settings())}
+    return ProgramEnvironment(test.nodes, say, system, test.system, keywords, test.seed, has_disk_faults)
 
 
 def require_possible(test: Test) -> None:

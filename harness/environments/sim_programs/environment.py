@@ -64,7 +64,7 @@ _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 class ProgramEnvironment(SimulatedEnvironment):
     """Simulated nodes that run the adapter's commands. Only with `has_disk_faults` are unsynced writes tracked.
 
-    `system_name` is the name under which the adapter's process finds the class of `system`.
+    The adapter's process creates its own `system`: it finds the class by `system_name`, and passes it `keywords`.
     """
 
     capabilities = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.PACKET_REPLAY}
@@ -75,13 +75,13 @@ class ProgramEnvironment(SimulatedEnvironment):
         say: Callable[[str], None],
         system: System,
         system_name: str,
+        keywords: Mapping[str, object],
         seed: int,
         has_disk_faults: bool,
     ) -> None:
         super().__init__(nodes, say, seed)
-        self._system, self._system_name = system, system_name
+        self._system, self._system_name, self._keywords = system, system_name, keywords
         self._has_disk_faults = has_disk_faults
-        self._keywords = {"mutant": system.mutant, "clock_base": system.clock_base, "tuning": dict(system.tuning)}
         self._nodes: dict[Node, ProgramNode] = {}
         self._opened_files = OpenedFiles()
         self._python_versions: dict[str, None] = {}

@@ -36,10 +36,12 @@ class Simulated:
     """A finished simulation of `source` on each node. `steer(environment)` runs once the nodes have started."""
 
     def __init__(self, directory, source="", steer=None, nodes=1, seed=1, **tuning):
-        system = Scripted(tuning={**tuning, "files": {"node.py": source, **tuning.get("files", {})}})
-        names = tuple(f"n{number + 1}" for number in range(nodes))
-        self.environment = environment = ProgramEnvironment(names, print, system, f"{__file__}:Scripted", seed, True)
+        keywords = {"tuning": {**tuning, "files": {"node.py": source, **tuning.get("files", {})}}}
+        names, system = tuple(f"n{number + 1}" for number in range(nodes)), Scripted(**keywords)
+        environment = ProgramEnvironment(names, print, system, f"{__file__}:Scripted", keywords, seed, True)
+        self.environment = environment
         self.directory = Path(directory)
+        self.directory.mkdir(exist_ok=True)
 
         async def main():
             await environment.setup()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import os
 import time
 from datetime import UTC, datetime, tzinfo
 from typing import Any, Final
@@ -73,16 +74,23 @@ def _read_datetime(cls: type[datetime], tz: tzinfo | None = None) -> datetime:
     return cls.fromtimestamp(_read_wall_s(), tz)
 
 
-@ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_int, ctypes.c_void_p)
-def _clock_gettime(clock_id: int, address: int) -> int:
-    (ctypes.c_long * 2).from_address(address)[:] = divmod(_read_by_id_ns(clock_id), 10**9)
+def _write_timespec(clock_id: int, address: int) -> int:
+    (ctypes.c_long * 2).from_address(address)[:] = list(divmod(_read_by_id_ns(clock_id), 10**9))
     return 0
+
+
+_clock_gettime = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_int, ctypes.c_void_p)(_write_timespec)
 
 
 def _look_up_function(library: ctypes.CDLL, name: str) -> Any:
     """Return a function of a C library. Programs that call `clock_gettime` through ctypes do so very often."""
-    function = _look_up_real_function(library, name)
+    function: Any = _look_up_real_function(library, name)
     return type(function)(ctypes.cast(_clock_gettime, ctypes.c_void_p).value) if name == "clock_gettime" else function
+
+
+def _read_process_times() -> os.times_result:
+    seconds = _read_monotonic_s()
+    return os.times_result((seconds, 0.0, 0.0, 0.0, seconds))
 
 
 def install() -> None:
@@ -98,6 +106,7 @@ def install() -> None:
     for name in ("monotonic", "perf_counter", "process_time", "thread_time"):
         functions |= {name: _read_monotonic_s, f"{name}_ns": _read_monotonic_ns}
     replace_functions(time, functions | {name: _default_to_now(name) for name in ("gmtime", "localtime", "ctime")})
+    replace_functions(os, {"times": _read_process_times})
     replace_method(ctypes.CDLL, "__getitem__", _look_up_function)
     replace_method(datetime, "now", classmethod(_read_datetime))
     replace_method(datetime, "utcnow", classmethod(lambda cls: _read_datetime(cls, UTC).replace(tzinfo=None)))

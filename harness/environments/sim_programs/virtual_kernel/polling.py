@@ -157,7 +157,7 @@ class Epoll:
         return self._masks
 
     def _check(self, file: object, is_registered: bool) -> int:
-        """Return the file's descriptor. Raises OSError if it cannot be polled, or its registration is not as expected."""
+        """Return the file's descriptor. Raises OSError unless it can be polled and is registered as expected."""
         self.fileno()
         if (descriptor := to_descriptor(file)) not in descriptors and stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise build_error(errno.EPERM)

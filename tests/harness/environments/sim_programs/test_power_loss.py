@@ -1,0 +1,158 @@
+"""A power failure loses what a file system may lose, and never what was synced."""
+
+import contextlib
+import errno
+import json
+import os
+import tempfile
+from pathlib import Path
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from splitbrain.harness.environments.base import DiskSetting
+from splitbrain.harness.environments.sim_programs.disk_mirror import DiskMirror, identify
+from support.programs.scripted import Simulated
+
+PROLOGUE = """
+import ctypes, json, mmap, os, sqlite3, sys, time
+from pathlib import Path
+os.chdir("data")
+if os.path.exists("../ran"):
+    print(json.dumps({path.name: path.read_bytes().decode("latin-1") for path in Path().iterdir()}))
+    sys.exit()
+open("../ran", "w").close()
+def write(name, text, mode="w", sync=False):
+    with open(name, mode) as file:
+        file.write(text); file.flush()
+        if sync: os.fsync(file)
+def sync_directory(): os.fsync(os.open(".", os.O_RDONLY))
+"""
+
+
+def lose_power(directory, source, after_s=0.5, **setting):
+    """Run the source, cut the power, and return the files that the restarted node finds."""
+
+    async def steer(environment):
+        await environment.sleep(after_s)
+        await environment.set_disk("n1", DiskSetting(volatile=True, **setting))
+        await environment.set_disk("n1", DiskSetting())
+        await environment.start("n1")
+        await environment.sleep(0.1)
+
+    return json.loads(Simulated(directory, f"{PROLOGUE}{source}\ntime.sleep(1000)", steer).lines()[-1])
+
+
+SYNCED = """
+write("fsync", "kept", sync=True)
+os.write(fd := os.open("fdatasync", os.O_WRONLY | os.O_CREAT), b"kept"); os.fdatasync(fd)
+os.write(fd := os.open("c", os.O_WRONLY | os.O_CREAT), b"kept"); ctypes.CDLL(None).fsync(fd)
+write("mapped", "....", sync=True)
+mapping = mmap.mmap(os.open("mapped", os.O_RDWR), 0); mapping[:] = b"kept"; mapping.flush()
+write("../outside", "kept", sync=True); os.rename("../outside", "moved")
+if os.fork() == 0:
+    write("child", "kept", sync=True); os._exit(0)
+o_sync, o_dsync = (os.open(name, os.O_WRONLY | os.O_CREAT | getattr(os, name)) for name in ("O_SYNC", "O_DSYNC"))
+closed, rwf = os.open("closed", os.O_WRONLY | os.O_CREAT | os.O_SYNC), os.open("RWF", os.O_WRONLY | os.O_CREAT)
+write("unsynced", "")
+sync_directory()
+for fd in (o_sync, o_dsync, closed): os.write(fd, b"kept")
+os.close(closed)
+os.pwritev(rwf, [b"kept"], 0, os.RWF_DSYNC)
+write("unsynced", "lost", "a"); write("fsync", "lost", "a"); mapping[:] = b"lost"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("posix", [False, True])
+def test_every_way_to_sync_keeps_the_data(tmp_path, posix):
+    names = ["fsync", "fdatasync", "c", "mapped", "moved", "child", "O_SYNC", "O_DSYNC", "closed", "RWF"]
+    assert lose_power(tmp_path, SYNCED, posix=posix) == {**dict.fromkeys(names, "kept"), "unsynced": ""}
+
+
+@pytest.mark.slow
+def test_the_file_system_model_decides_what_an_unsynced_replacement_leaves(tmp_path):
+    old = 'write("renamed", "old", sync=True); write("rewritten", "old", sync=True); sync_directory()\n'
+    new = 'write("new", "new"); os.replace("new", "renamed"); write("rewritten", "new")\n'
+    assert lose_power(tmp_path, old + new) == {"renamed": "old", "rewritten": "old"}
+    assert lose_power(tmp_path, f"{old}{new}sync_directory()") == {"renamed": "new", "rewritten": "new"}
+    assert lose_power(tmp_path, f"{old}{new}sync_directory()", posix=True) == {"renamed": "", "rewritten": "old"}
+
+
+@pytest.mark.slow
+def test_old_writes_reach_the_disk_without_a_sync(tmp_path):
+    assert lose_power(tmp_path, 'write("file", "old")', after_s=40) == {"file": "old"}
+
+
+@pytest.mark.slow
+def test_syncs_are_slow_or_fail_also_in_c(tmp_path):
+    source = """
+import ctypes, os, time
+libc, fd = ctypes.CDLL(None, use_errno=True), os.open("data/file", os.O_WRONLY | os.O_CREAT)
+os.fsync(fd); print("python"); libc.fsync(fd); print("c"); time.sleep(10)
+try: os.fsync(fd)
+except OSError as error: print(error.errno, libc.fsync(fd), ctypes.get_errno())
+"""
+
+    async def steer(environment):
+        await environment.set_disk("n1", DiskSetting(sync_delay_ms=2000))
+        await environment.sleep(5)
+        await environment.set_disk("n1", DiskSetting(sync_error=True))
+        await environment.sleep(20)
+
+    lines = [(round(time_s), text) for time_s, text in Simulated(tmp_path, source, steer).timed_lines()]
+    assert lines[0] == (2, "python")
+    assert [text for _, text in lines] == ["python", "c", f"{errno.EIO} -1 {errno.EIO}"]
+    assert lines[1][0] == 4
+
+
+NAMES = st.sampled_from(["a", "b", "d", "d/a", "d/b"])
+STEPS = st.one_of(
+    st.tuples(st.just("write"), NAMES, st.integers(0, 9000), st.binary(min_size=1, max_size=3)),
+    st.tuples(st.sampled_from(["rewrite", "unlink", "mkdir", "rmdir", "sync"]), NAMES),
+    st.tuples(st.sampled_from(["rename", "link"]), NAMES, NAMES),
+    st.tuples(st.just("truncate"), NAMES, st.integers(0, 9000)),
+)
+
+
+def perform(mirror, root, kind, name, *arguments):
+    """Make a change, and announce it first as the seccomp filter would."""
+    path = str(root / name)
+    if kind in ("write", "rewrite"):
+        mirror.before_open(path, flags := os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if kind == "rewrite" else 0))
+        offset, data = arguments or (0, b"new")
+        with open(os.open(path, flags), "wb") as file:
+            os.pwrite(file.fileno(), data, offset)
+    elif kind == "truncate":
+        mirror.before_truncation(path, *arguments)
+        os.truncate(path, *arguments)
+    elif kind == "sync":
+        mirror.sync(identify(path))
+    else:
+        mirror.before_name_change()
+        getattr(os, kind)(path, *(root / other for other in arguments))
+
+
+def read_tree(root):
+    return {str(path.relative_to(root)): path.is_dir() or path.read_bytes() for path in root.rglob("*")}
+
+
+@settings(max_examples=150)
+@given(st.lists(STEPS, max_size=15), st.lists(STEPS, max_size=8), st.booleans(), st.booleans(), st.randoms())
+def test_a_synced_file_survives_whatever_happens_to_the_others(earlier, later, torn, posix, random):
+    with tempfile.TemporaryDirectory() as scratch:
+        (root := Path(scratch, "data")).mkdir()
+        mirror = DiskMirror(root, Path(scratch, "mirror"), lambda: 0.0, lambda file_id: 0)
+        for steps, prefix in ((earlier, root), (later, root / "later")):
+            if prefix != root:
+                perform(mirror, root, "mkdir", "later")
+                for path in (root, *root.rglob("*")):
+                    mirror.sync(identify(path))
+                synced = read_tree(root)
+            for step in steps:
+                with contextlib.suppress(OSError):
+                    perform(mirror, prefix, *step)
+        mirror.lose_power(torn, posix, Random(random.random()), ())
+        assert {name: content for name, content in read_tree(root).items() if "later/" not in name} == synced
