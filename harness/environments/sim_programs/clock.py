@@ -6,17 +6,13 @@ As on Linux, a step moves only the wall clock, and a wrong rate also affects the
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from typing import Final
 
 from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, Skew
 from splitbrain.harness.agent.measurement_types import ClockShift
 from splitbrain.harness.environments.fault_settings import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop
-
-EPOCH_NS: Final = 1_735_689_600 * 10**9
-"""The wall time at which every run begins: 1 January 2025, UTC."""
-BOOT_NS: Final = 1000 * 10**9
-"""The monotonic time at which every run begins."""
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS as BOOT_NS
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import EPOCH_NS as EPOCH_NS
 
 
 class HostClock:
@@ -36,6 +32,8 @@ class HostClock:
 
     def read_ns(self) -> tuple[int, int]:
         """Return the monotonic time, and what to add to it for the wall time."""
+        if self._wall.is_zero and self._monotonic.is_zero:
+            return BOOT_NS + self._loop.now_ns, EPOCH_NS - BOOT_NS
         monotonic_ns = BOOT_NS + self._monotonic.show(self._loop.now_ns)
         return monotonic_ns, EPOCH_NS + self._wall.show(self._loop.now_ns) - monotonic_ns
 

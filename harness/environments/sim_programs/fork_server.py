@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent import libc
+from splitbrain.harness.agent.clock_layer.vdso import find_functions
 from splitbrain.harness.agent.launcher.notifications import Listener
 from splitbrain.harness.environments.sim_programs import system_calls
 from splitbrain.harness.environments.sim_programs.availability import describe_unsupported_python
@@ -131,7 +132,7 @@ class ForkServer:
             raise EscapeError(reason)
         greenlet = find_spec("greenlet")
         greenlet_directory = str(Path(greenlet.origin or "").parents[1]) if greenlet else ""
-        settings = system_calls.build_filter(), list(system_calls.plan_vdso_patches()), greenlet_directory
+        settings = system_calls.build_filter(), find_functions(), greenlet_directory
         protocol.send_message(self._requests.send, settings)
         with open(create_environ_file(dict.fromkeys(interpreter.hidden_names, "")), "rb") as names:
             socket.send_fds(self._descriptors, [b"."], [names.fileno()])

@@ -9,12 +9,11 @@ import ctypes
 import errno
 import os
 import struct
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final, Protocol
 
 from splitbrain.harness.agent.clock_layer.process_memory import read_memory, write_memory
-from splitbrain.harness.agent.clock_layer.vdso import find_functions
 from splitbrain.harness.agent.launcher.notifications import Notification
 from splitbrain.harness.agent.launcher.seccomp_filter import (
     Abi,
@@ -104,14 +103,6 @@ def build_filter() -> bytes:
             *map(Rule, _FOREIGN_SOCKET_CALLS),
         ]
     )
-
-
-def plan_vdso_patches() -> Iterator[tuple[int, bytes]]:
-    """Yield the code that makes the vDSO read clocks and randomness with system calls, which the filter sees."""
-    numbers = {"clock_gettime": _CLOCK_GETTIME, "gettimeofday": _GETTIMEOFDAY, "time": _TIME, "getrandom": _GETRANDOM}
-    for name, offset in find_functions().items():
-        if name in numbers:
-            yield offset, b"\xb8" + struct.pack("=I", numbers[name]) + b"\x0f\x05\xc3"  # mov eax, N; syscall; ret
 
 
 class CallHandler:

@@ -174,6 +174,15 @@ def epoll_errors():
 
 
 @behaviour
+def one_shot_epoll_reports_once_until_it_is_modified():
+    sock, epoll = with_unread_data(), own(select.epoll())
+    epoll.register(sock, mask := EPOLLIN | select.EPOLLONESHOT)
+    counts = [len(epoll.poll(0)), len(epoll.poll(0))]
+    epoll.modify(sock, mask)
+    return counts, len(epoll.poll(0)), outcome(epoll.register, sock), outcome(epoll.unregister, sock)
+
+
+@behaviour
 def epoll_forgets_a_closed_socket():
     sock, epoll = with_unread_data(), own(select.epoll())
     epoll.register(sock)

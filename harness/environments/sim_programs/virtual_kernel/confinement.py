@@ -1,4 +1,4 @@
-"""Keep C code inside the simulation: install the seccomp filter, and make it see the reads of clocks."""
+"""Install the seccomp filter, which keeps C code inside the simulation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from typing import Final
 _SET_NO_NEW_PRIVILEGES: Final = 38
 _SECCOMP, _SET_MODE_FILTER, _NEW_LISTENER = 317, 1, 8
 _INSTRUCTION_BYTES: Final = 8
-_AT_SYSINFO_EHDR: Final = 33
 _MAX_DESCRIPTORS: Final = 8192
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -28,18 +27,6 @@ def prepare() -> None:
             look_up(number)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, _MAX_DESCRIPTORS), hard_limit))
-
-
-def patch_vdso(patches: list[tuple[int, bytes]]) -> None:
-    """Overwrite code of this process's vDSO, at offsets from its start.
-
-    Some kernels forbid that. C code then reads the real clock, which the second run of a failing seed reveals.
-    """
-    _libc.getauxval.restype = ctypes.c_ulong
-    address = _libc.getauxval(ctypes.c_ulong(_AT_SYSINFO_EHDR))
-    with suppress(OSError), open("/proc/self/mem", "r+b", buffering=0) as memory:
-        for offset, code in patches:
-            os.pwrite(memory.fileno(), code, address + offset)
 
 
 def install_filter(program: bytes) -> int:

@@ -33,6 +33,7 @@ from . import (
     signals,
     sockets,
     threads,
+    vdso,
 )
 from . import harness_channel as channel
 
@@ -71,9 +72,9 @@ def serve() -> NoReturn:
         os.dup2(null := os.open(os.devnull, os.O_RDWR), old)
         os.close(null)
     descriptor_socket = _RealSocket(fileno=_DESCRIPTOR_SOCKET)
-    filter_program, vdso_patches, greenlet_directory = channel.receive()
+    filter_program, vdso_offsets, greenlet_directory = channel.receive()
     _receive_descriptors(descriptor_socket, [protocol.ENVIRON_FD])
-    _confine(descriptor_socket, filter_program, vdso_patches)
+    _confine(descriptor_socket, filter_program, vdso_offsets)
     greenlet = _install_kernel(greenlet_directory)
     channel.send((sys.version, sys.path))
     while (request := channel.receive()) is not None:
@@ -85,13 +86,14 @@ def serve() -> NoReturn:
     _fork_on_request(descriptor_socket, greenlet)
 
 
-def _confine(descriptor_socket: Any, filter_program: bytes, vdso_patches: list[tuple[int, bytes]]) -> None:
+def _confine(descriptor_socket: Any, filter_program: bytes, vdso_offsets: dict[str, int]) -> None:
     placeholder, peer = _create_real_pair()
     os.dup2(placeholder.fileno(), protocol.PLACEHOLDER_FD)
     placeholder.close()
     peer.close()
     confinement.prepare()
-    confinement.patch_vdso(vdso_patches)
+    vdso.set_monotonic_clock(scheduler.now_ns)
+    vdso.patch(vdso_offsets)
     listener = confinement.install_filter(filter_program)
     descriptor_socket.sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", listener))])
     os.close(listener)

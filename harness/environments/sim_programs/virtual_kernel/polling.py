@@ -5,10 +5,12 @@ Pipes and eventfds stay real. Only this process uses them, so polling them witho
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import select
 import stat
+import struct
 from collections.abc import Callable, Iterable, Mapping
 from select import POLLERR, POLLHUP, POLLIN, POLLNVAL, POLLOUT, POLLPRI
 from typing import Any, Final, Self
@@ -20,7 +22,9 @@ from .endpoints import build_error, descriptors
 _ALWAYS_REPORTED: Final = POLLERR | POLLHUP | POLLNVAL
 _DEFAULT_MASK: Final = POLLIN | POLLPRI | POLLOUT
 
-_create_real_poll = select.poll
+_POLL_REQUEST: Final = struct.Struct("iHH")
+
+_call_poll, _poll_request = ctypes.PyDLL(None).poll, ctypes.create_string_buffer(_POLL_REQUEST.size)
 _real_waits: dict[scheduler.Thread, Mapping[int, int]] = {}
 """The threads that wait for a real descriptor. C code may write to it, so it is checked before a step ends."""
 
@@ -38,11 +42,20 @@ def _find_ready(masks: Mapping[int, int]) -> list[tuple[int, int]]:
     ready = []
     for descriptor, mask in masks.items():
         if (target := descriptors.get(descriptor)) is None:
-            (poll := _create_real_poll()).register(descriptor, mask)
-            ready += poll.poll(0)
-        elif events := target.poll_events() & (mask | _ALWAYS_REPORTED):
+            events = _poll_for_real(descriptor, mask)
+        else:
+            events = target.poll_events() & (mask | _ALWAYS_REPORTED)
+        if events:
             ready.append((descriptor, events))
     return ready
+
+
+def _poll_for_real(descriptor: int, mask: int) -> int:
+    """Return the events of a real descriptor. The `poll` of CPython would also read the clock, which is slow in C."""
+    _POLL_REQUEST.pack_into(_poll_request, 0, descriptor, mask & 0xFFFF, 0)
+    _call_poll(_poll_request, 1, 0)
+    events: int = _POLL_REQUEST.unpack(_poll_request)[2]
+    return events
 
 
 def is_readable(descriptor: int) -> bool:
@@ -98,7 +111,9 @@ class Epoll:
     def __init__(self, sizehint: int = -1, flags: int = 0) -> None:
         self.references = 0
         self._masks: dict[int, int] = {}
+        """The events that each armed descriptor waits for."""
         self._targets: dict[int, object] = {}
+        """What each registered descriptor referred to when it was registered; None for a real one."""
         self._descriptor = endpoints.open_descriptor(self)
 
     def poll_events(self) -> int:
@@ -135,7 +150,7 @@ class Epoll:
 
     def unregister(self, fd: object) -> None:
         descriptor = self._check(fd, is_registered=True)
-        del self._masks[descriptor], self._targets[descriptor]
+        self._forget(descriptor)
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> list[tuple[int, int]]:
         self.fileno()
@@ -147,29 +162,33 @@ class Epoll:
             mask = self._masks.pop(descriptor)
             if events & POLLNVAL:
                 del self._targets[descriptor]
-            else:
+            elif not mask & select.EPOLLONESHOT:
                 self._masks[descriptor] = mask
         return [(descriptor, events) for descriptor, events in ready if not events & POLLNVAL]
 
     def _get_masks(self) -> dict[int, int]:
         for descriptor in [key for key, target in self._targets.items() if descriptors.get(key) is not target]:
-            del self._masks[descriptor], self._targets[descriptor]
+            self._forget(descriptor)
         return self._masks
+
+    def _forget(self, descriptor: int) -> None:
+        self._masks.pop(descriptor, None)
+        del self._targets[descriptor]
 
     def _check(self, file: object, is_registered: bool) -> int:
         """Return the file's descriptor. Raises OSError unless it can be polled and is registered as expected."""
         self.fileno()
         if (descriptor := to_descriptor(file)) not in descriptors and stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise build_error(errno.EPERM)
-        is_known = descriptor in self._masks and self._targets[descriptor] is descriptors.get(descriptor)
+        is_known = descriptor in self._targets and self._targets[descriptor] is descriptors.get(descriptor)
         if is_known != is_registered:
             raise build_error(errno.ENOENT if is_registered else errno.EEXIST)
         return descriptor
 
     def _set_mask(self, descriptor: int, mask: int) -> None:
-        if mask & (select.EPOLLET | select.EPOLLONESHOT):
-            channel.refuse("it uses edge-triggered or one-shot epoll")
-        self._masks[descriptor], self._targets[descriptor] = mask & 0xFFFF, descriptors.get(descriptor)
+        if mask & select.EPOLLET:
+            channel.refuse("it uses edge-triggered epoll")
+        self._masks[descriptor], self._targets[descriptor] = mask, descriptors.get(descriptor)
         for thread in endpoints.pollers:
             scheduler.wake(thread)
 

@@ -1,4 +1,4 @@
-"""What the harness and a simulated process agree on: descriptor numbers, and how messages are framed.
+"""What the harness and a simulated process agree on: the time, descriptor numbers, and how messages are framed.
 
 In each step, the harness sends `(monotonic_ns, wall_offset_ns, inputs)`. The process runs until all of its threads are
 blocked, and replies `(next_timer_ns, wall_reads, monotonic_reads, outputs)`. An input or an output is a tuple that
@@ -13,6 +13,11 @@ from typing import Any, Final
 
 SUPPORTED_VERSIONS: Final = ((3, 11), (3, 12), (3, 13))
 """The kernel replaces private parts of CPython, so each new version must be tested before it is listed here."""
+
+EPOCH_NS: Final = 1_735_689_600 * 10**9
+"""The wall time at which every run begins: 1 January 2025, UTC."""
+BOOT_NS: Final = 1000 * 10**9
+"""The monotonic time at which every run begins."""
 
 # These numbers are high, so that a program gets the same low descriptors as it would elsewhere.
 PLACEHOLDER_FD: Final = 296

@@ -11,6 +11,8 @@ from itertools import count
 from typing import Any, Final, NoReturn
 
 from . import harness_channel as channel
+from . import vdso
+from .protocol import BOOT_NS, EPOCH_NS
 
 MAIN_THREAD_ID: Final = 1
 POLL_COST: Final = 20
@@ -41,9 +43,9 @@ class Thread:
 
 main_thread = current = Thread(MAIN_THREAD_ID)
 threads = {MAIN_THREAD_ID: main_thread}
-now_ns = 10**12
+now_ns = BOOT_NS
 """The monotonic clock."""
-wall_offset_ns = 0
+wall_offset_ns = EPOCH_NS - BOOT_NS
 clock_reads = [0, 0]
 """How often the wall clock and the monotonic clock were read in this step."""
 input_handlers: dict[str, Callable[..., object]] = {}
@@ -175,6 +177,7 @@ def run_steps(main: Callable[[], object], seed: int, greenlet_module: Any) -> No
 def _begin_step(time_ns: int, offset_ns: int, inputs: list[tuple[Any, ...]]) -> None:
     global now_ns, wall_offset_ns
     now_ns, wall_offset_ns = max(now_ns, time_ns), offset_ns
+    vdso.set_monotonic_clock(now_ns)
     for kind, *arguments in inputs:
         input_handlers[kind](*arguments)
     for thread in _napping if inputs else ():

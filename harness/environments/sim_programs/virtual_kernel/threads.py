@@ -238,6 +238,7 @@ def install() -> None:
         _get_main_thread_ident=lambda: scheduler.MAIN_THREAD_ID,
         _shutdown=_join_all_threads,
     )
+    Lock.__module__ = RLock.__module__ = "_thread"  # trio checks it
     vars(functools)["RLock"] = RLock  # it was imported before this
     quiet = SimpleNamespace(allocate_lock=QuietLock, RLock=QuietRLock, get_ident=_get_ident)
     vars(sys.modules["_frozen_importlib"])["_thread"] = quiet

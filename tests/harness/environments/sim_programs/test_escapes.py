@@ -21,7 +21,7 @@ ESCAPES = {
     ),
     "edge-triggered epoll": (
         "import select, socket\nselect.epoll().register(socket.socket(), select.EPOLLET)",
-        "it uses edge-triggered or one-shot epoll",
+        "it uses edge-triggered epoll",
     ),
     "named Unix socket": ("import socket\nsocket.socket(socket.AF_UNIX).bind('s')", "it uses a named Unix socket"),
     "blocking TLS": (
