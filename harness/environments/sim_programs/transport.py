@@ -23,6 +23,7 @@ Address = tuple[str, int]
 _Kind = Literal["syn", "syn-ack", "refusal", "data", "fin", "reset"]
 
 _LATENCY_NS, _JITTER_NS = 150_000, 350_000
+_MAX_BURST_NS: Final = 2_000_000
 _FIRST_TIMEOUT_NS, _FIRST_SYN_TIMEOUT_NS, _MAX_TIMEOUT_NS = 200_000_000, 1_000_000_000, 120_000_000_000
 _ANY_HOST: Final = "0.0.0.0"
 
@@ -53,7 +54,7 @@ class _End:
     def __init__(self, owner: SocketOwner | None, socket: int, link: Pair, local: Address, remote: Address) -> None:
         self.owner, self.socket, self.link, self.local, self.remote = owner, socket, link, local, remote
         self.peer: _End | None = None
-        self.sent_count = self.received_count = 0
+        self.sent_count = self.received_count = self.last_arrival_ns = 0
         self.early: dict[int, _Segment] = {}
         """The segments that have arrived before an earlier one."""
         self.lost: list[_Segment] = []
@@ -143,11 +144,18 @@ class Transport:
         binding = self._bindings.get((node, kind, address[1]))
         return binding if binding is not None and binding.host in (_ANY_HOST, address[0]) else None
 
-    def _send_packet(self, link: Pair, arrive: Callable[[Any], Any], packet: object) -> None:
+    def _send_packet(self, link: Pair, arrive: Callable[[Any], Any], packet: object, after_ns: int = 0) -> int:
+        """Schedule a packet's arrival, and return its time. That is after `after_ns`, unless a burst is long."""
         if link not in self._jitter:
             self._jitter[link] = Random(f"{self._seed}/latency/{link[0]}/{link[1]}").random
-        self.last_sent_ns[link] = self._loop.now_ns
-        self._loop.after(_LATENCY_NS + int(self._jitter[link]() * _JITTER_NS), arrive, packet)
+        now_ns = self.last_sent_ns[link] = self._loop.now_ns
+        earliest_ns = min(max(now_ns + _LATENCY_NS, after_ns), now_ns + _MAX_BURST_NS)
+        self._loop.at(arrival_ns := earliest_ns + int(self._jitter[link]() * _JITTER_NS), arrive, packet)
+        return arrival_ns
+
+    def _transmit(self, end: _End, segment: _Segment) -> None:
+        """Send a segment. Those of one step arrive one after the other, so that a program may act between them."""
+        end.last_arrival_ns = self._send_packet(end.link, partial(self._arrive, end), segment, end.last_arrival_ns)
 
     def _admit(self, link: Pair, deliver: Callable[[bytes], None], data: bytes) -> bool:
         """Apply the faults to a packet that arrives, and return whether it gets through."""
@@ -178,7 +186,7 @@ class Transport:
         if end.timeout_count:  # after a timeout, TCP sends nothing new until a retransmission gets through
             end.lost.append(segment)
         else:
-            self._send_packet(end.link, partial(self._arrive, end), segment)
+            self._transmit(end, segment)
 
     def _arrive(self, end: _End, segment: _Segment) -> None:
         if self._admit(end.link, lambda _: self._receive(end, segment), segment.data):
@@ -201,7 +209,7 @@ class Transport:
     def _retransmit(self, end: _End) -> None:
         lost, end.lost = end.lost, []
         for segment in lost:
-            self._send_packet(end.link, partial(self._arrive, end), segment)
+            self._transmit(end, segment)
 
     def _receive(self, sender: _End, segment: _Segment) -> None:
         """Pass the segments that are now in order to the other end, which the first creates. Duplicates are ignored."""

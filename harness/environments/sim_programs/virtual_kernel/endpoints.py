@@ -140,8 +140,6 @@ class Endpoint:
     def send_data(self, data: bytes) -> None:
         if self.peer is not None:
             self.peer.receive_data(data)
-        elif channel.outputs and (last := channel.outputs[-1])[:2] == ("send", self.id) and not channel.is_forked_child:
-            channel.outputs[-1] = "send", self.id, last[2] + data
         else:
             channel.emit("send", self.id, data)
 
