@@ -110,7 +110,8 @@ class Future(Protocol[T_contra]):
 class Origin(msgspec.Struct, frozen=True):
     """This machine's clock readings at time 0 of a history, used to convert the timestamps of logs and traces.
 
-    `clock` identifies the monotonic clock by the machine's boot id, since that clock restarts at each boot.
+    `clock` identifies the monotonic clock by the machine's boot id, since that clock restarts at each boot. It is
+    empty if the nodes' monotonic clocks have drifted, so that their times cannot be converted.
     """
 
     clock: str
@@ -128,7 +129,7 @@ class Runtime(ABC):
 
     @property
     def origin(self) -> Origin | None:
-        """The clocks at time 0; None on virtual time, on which traces have the same times as histories."""
+        """The clocks at time 0; None for the simulated Raft, whose traces have the same times as histories."""
         return None
 
     @abstractmethod

@@ -1,4 +1,4 @@
-"""Build the timeline of a failing run: faults, node events and the relevant operations, in one list.
+"""Build the timeline of a failing run: faults, node events, printed lines and the relevant operations, in one list.
 
 It is read from the run's files, which are untrusted. Times are those of the history.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import re
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache, partial
@@ -22,22 +22,26 @@ from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.environments.printed_lines import PrintedLine, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow
 from splitbrain.harness.nemesis.faults.trace_triggered import EventFault, correct_delay
-from splitbrain.harness.store import HISTORY
+from splitbrain.harness.run import cited_log_line
+from splitbrain.harness.store import HISTORY, PRINTED_LINES
 from splitbrain.harness.stored_runs.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
 
 _MAX_OPERATIONS = 24
 _MAX_CONTEXT_ENTRIES = 20
 """How many of the latest fault and node events are shown."""
+_MAX_PRINTED_LINES = 20
+"""Printed lines have a limit of their own, so that they never displace a fault."""
 
 _SMALL_HISTORY_BYTES = 1 << 20
 _MAX_TRACE_LINE_BYTES = 1 << 16
 
-Kind = Literal["fault", "heal", "node", "operation", "violation", "omitted"]
+Kind = Literal["fault", "heal", "node", "output", "operation", "violation", "omitted"]
 
 
 class TimelineEntry(msgspec.Struct, frozen=True):
@@ -61,13 +65,31 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
     results = results and results.with_failure_first(signature)
     if results is None or (violation := _find_violation(results, check)) is None:
         return []
+    check = check or _first_failed_check(results)
     violation_entry = _build_violation_entry(violation, results.origin)
+    if (printed_s := find_fatal_line_s(run, results, check)) is not None:
+        violation_entry = TimelineEntry(printed_s, "violation", short(violation.rule, 300), True)
     end_s = math.inf if violation_entry is None else violation_entry.time_s
     operations = [entry for entry in _build_operation_entries(run, violation.window) if entry.time_s <= end_s]
-    earlier = find_earlier_violations(results, check or _first_failed_check(results)).values()
-    entries = [*_build_context_entries(run, results, end_s), *operations, *earlier]
+    earlier = [entry for entry in find_earlier_violations(results, check).values() if entry.time_s <= end_s]
+    printed = _build_output_entries(run, violation.window, end_s)
+    entries = [*_build_context_entries(run, results, end_s), *operations, *printed, *earlier]
     entries.sort(key=lambda entry: entry.time_s)
     return [*entries, violation_entry] if violation_entry else entries
+
+
+def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[TimelineEntry]:
+    """Return the latest entries, without operations. Printed lines get only the room that the others leave."""
+    indexes = [index for index, entry in enumerate(entries) if entry.kind not in ("operation", "omitted")]
+    indexes.sort(key=lambda index: entries[index].kind != "output")
+    return [entries[index] for index in sorted(indexes[-max_entries:])]
+
+
+def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
+    """Return when a simulated program printed the line that made this check fail, if that is how it failed."""
+    if check != cited_log_line.CHECK:
+        return None
+    return cited_log_line.find_printed_s(cited_log_line.find_cited_line(run, results))
 
 
 def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:
@@ -148,6 +170,8 @@ def _find_violation(results: SavedResults, check: str | None) -> _Violation | No
 def _build_violation_entry(violation: _Violation, origin: Origin | None) -> TimelineEntry | None:
     """Return the entry for the violation itself, at the time of its latest evidence. None if it has no time."""
     if violation.invariants:
+        if origin is not None and not origin.clock:
+            return None
         first = violation.invariants[0]
         records = (_parse_trace_event(cited.partition(" ")[2]) for cited in first.records)
         text, times_s = first.sentence, [record.time_s(origin) for record in records if record]
@@ -191,6 +215,50 @@ def _describe_first_node(process: Process, test: SavedTest) -> str:
     if isinstance(process, int) and test.concurrency and isinstance(test.nodes, list) and test.nodes:
         return f"asks {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))} first, "
     return ""
+
+
+# -- printed lines -----------------------------------------------------------------------------------------------------
+
+
+def _build_output_entries(run: Path, window: Sequence[Call], end_s: float) -> list[TimelineEntry]:
+    """Return the lines that simulated programs printed nearest to the violation, or to a call or return in `window`.
+
+    Nodes take turns, so that a chatty one does not displace the others. One more entry counts the omitted lines.
+    """
+    outputs = {
+        path.parent.name: [line for line in read_printed_lines(path) if line.time / 1e9 <= end_s]
+        for path in node_files(run, PRINTED_LINES)
+    }
+    if not (lasts_s := [lines[-1].time / 1e9 for lines in outputs.values() if lines]):
+        return []
+    times_ns = [time_ns for op in window[-_MAX_OPERATIONS:] for time_ns in (op.call_time, op.return_time) if time_ns]
+    moments_s = sorted([*map(_to_seconds, times_ns), max(lasts_s) if end_s == math.inf else end_s])
+    ranked = [
+        (turn, node, index)
+        for node, lines in outputs.items()
+        for turn, index in enumerate(_rank_lines(lines, moments_s)[:_MAX_PRINTED_LINES])
+    ]
+    shown = sorted((outputs[node][index].time, node, index) for _, node, index in sorted(ranked)[:_MAX_PRINTED_LINES])
+    entries = [
+        TimelineEntry(time_ns / 1e9, "output", short(f"{node}: {outputs[node][index].text}"))
+        for time_ns, node, index in shown
+    ]
+    if omitted := sum(map(len, outputs.values())) - len(entries):
+        entries.insert(0, TimelineEntry(entries[0].time_s, "omitted", f"{omitted:,} other printed lines"))
+    return entries
+
+
+def _rank_lines(lines: Sequence[PrintedLine], moments_s: Sequence[float]) -> list[int]:
+    """Return the indexes of the lines, the nearest to any of these sorted moments first. Repeated texts come last."""
+
+    def measure_distance_s(index: int) -> float:
+        time_s = lines[index].time / 1e9
+        position = bisect_left(moments_s, time_s)
+        return min(abs(time_s - moment_s) for moment_s in moments_s[max(0, position - 1) : position + 1])
+
+    indexes = sorted(reversed(range(len(lines))), key=measure_distance_s)
+    nearest = {lines[index].text: index for index in reversed(indexes)}
+    return sorted(indexes, key=lambda index: nearest[lines[index].text] != index)
 
 
 # -- faults and nodes --------------------------------------------------------------------------------------------------

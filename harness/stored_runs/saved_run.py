@@ -81,6 +81,9 @@ class SavedResults(msgspec.Struct, frozen=True):
     spellings: Spellings = Spellings()
     is_out_of_memory: bool | None = None
     """None in results that were written before this field existed."""
+    versions: Mapping[str, str] = {}
+    is_repeatable: bool | None = None
+    """None unless the run is a failure of a simulated program, and was run a second time."""
 
     @property
     def contradiction(self) -> str | None:

@@ -30,6 +30,11 @@ class HostClock:
         self._monotonic = Skew(now_ns, self._monotonic.show(now_ns) - now_ns, drift)
         self._evidence = ClockShift()
 
+    @property
+    def has_drifted(self) -> bool:
+        """Whether the monotonic clock is off, as it remains once it has run at a wrong rate."""
+        return self._monotonic.show(self._loop.now_ns) != self._loop.now_ns
+
     def read_ns(self) -> tuple[int, int]:
         """Return the monotonic time, and what to add to it for the wall time."""
         if self._wall.is_zero and self._monotonic.is_zero:

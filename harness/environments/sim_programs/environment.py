@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.environments import adapter_commands
+from splitbrain.harness.environments.asyncio_runtime import boot_id
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -24,6 +25,7 @@ from splitbrain.harness.environments.base import (
     DiskSetting,
     Node,
     NodeObservation,
+    Origin,
     OutputRange,
     Pair,
 )
@@ -36,7 +38,7 @@ from splitbrain.harness.environments.sim.recording import CLIENTS
 from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
 from splitbrain.harness.environments.sim_programs.adapter_side import AdapterSettings, AdapterSide
-from splitbrain.harness.environments.sim_programs.clock import BOOT_NS
+from splitbrain.harness.environments.sim_programs.clock import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.sim_programs.escapes import EscapeError, build_refusal
 from splitbrain.harness.environments.sim_programs.host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
@@ -96,6 +98,11 @@ class ProgramEnvironment(SimulatedEnvironment):
     @classmethod
     def why_unavailable(cls) -> str | None:
         return availability.why_unavailable()
+
+    @property
+    def origin(self) -> Origin:
+        has_drifted = any(node.host.clock.has_drifted for node in self._nodes.values())
+        return Origin("" if has_drifted else boot_id(), BOOT_NS, EPOCH_NS)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         with self._resources:  # also after an error or a signal, which leave no time for `teardown`

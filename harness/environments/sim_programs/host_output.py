@@ -9,10 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from splitbrain.harness.agent.measurement_types import MAX_LAST_LINES
-from splitbrain.harness.environments.printed_lines import PrintedLine
+from splitbrain.harness.environments.printed_lines import MAX_LINE_LENGTH, PrintedLine, decode_line
 
 _MAX_STEP_BYTES: Final = 1 << 20
-_MAX_LINE_LENGTH: Final = 1000
 _MAX_LINES: Final = 100_000
 
 
@@ -34,8 +33,8 @@ class HostOutput:
         start = max(self.size if size >= self.size else 0, size - _MAX_STEP_BYTES)
         data = self._unfinished + os.pread(self.descriptor, size - start, start) + b"\n" * is_final
         *complete, unfinished = data.split(b"\n")
-        self.size, self._unfinished = size, unfinished[:_MAX_LINE_LENGTH]
-        for text in (line[:_MAX_LINE_LENGTH].decode(errors="replace").rstrip() for line in complete):
+        self.size, self._unfinished = size, unfinished[:MAX_LINE_LENGTH]
+        for text in map(decode_line, complete):
             if text:
                 self.lines.append(line := PrintedLine(time_ns, text))
                 self._on_line(line)

@@ -29,7 +29,7 @@ from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.escape import shell
+from splitbrain.harness.escape import shell, short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
@@ -54,13 +54,7 @@ from splitbrain.harness.report.page.evidence import (
     render_timeline,
     render_tolerated_exits,
 )
-from splitbrain.harness.report.page.logs import (
-    CitedLine,
-    find_cited_line,
-    find_line_period,
-    read_cited_excerpt,
-    read_log_excerpts,
-)
+from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
 from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_spans import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
@@ -68,6 +62,7 @@ from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
 from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import meaning
+from splitbrain.harness.run.cited_log_line import find_cited_line
 from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
 from splitbrain.harness.run.status_log import StatusSample, read_samples
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
@@ -94,6 +89,7 @@ _MIN_OPERATIONS_FOR_STATISTICS = 100
 _MAX_NODES = 200
 _MAX_LOST_FILES = 10
 _MAX_LOSS_ROWS = 300
+_MAX_VERSIONS_LENGTH = 1000
 _PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
 
 
@@ -174,7 +170,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     origin, samples = results.origin if results else None, _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes)
-    fatal_line = _find_fatal_line(directory, results)
+    fatal_line = find_cited_line(directory, results) if results else None
     periods = {"linearizable": data.window, "log-patterns": fatal_line and find_line_period(fatal_line, samples)}
     violation = _find_violation_period(results, periods)
     logs = read_log_excerpts(directory, origin, samples, violation or data.window)
@@ -185,6 +181,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[
             _describe_test(results.operations if results and is_pruned else spans.counts(), test),
+            *(_describe_simulation(results) if results else []),
             *([_PRUNED_NOTE] if is_pruned else []),
             *_collect_notes(history, data),
         ],
@@ -360,12 +357,6 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
     return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
 
 
-def _find_fatal_line(directory: Path, results: SavedResults | None) -> CitedLine | None:
-    """Return the first log line that matched a fatal pattern, if any did."""
-    check = results.checks.get("log-patterns") if results else None
-    return find_cited_line(directory, check.reason) if check and check.verdict is Verdict.INVALID else None
-
-
 def _find_violation_period(results: SavedResults | None, known: Mapping[str, Period | None]) -> Period | None:
     """Return when the first failed check failed, if it has a time. `known` has the periods of some checks by name."""
     if results is None:
@@ -428,6 +419,17 @@ def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
     cluster = f"{test.node_count} {test.environment} nodes, seed {test.seed}"
     description = f"{system}, workload {test.workload or 'unknown'}, {cluster}"
     return f"Tested: {description}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
+
+
+def _describe_simulation(results: SavedResults) -> list[str]:
+    """Return notes on what a simulated program ran with, and on whether its failure repeats; none for other runs."""
+    versions = short(", ".join(f"{name} {version}" for name, version in results.versions.items()), _MAX_VERSIONS_LENGTH)
+    notes = [f"Simulated with {versions}. With other versions, the seed may give another run."] if versions else []
+    if results.is_repeatable:
+        notes.append("Repeatable: a second run of this seed had the same digest.")
+    elif results.is_repeatable is not None:
+        notes.append("Unrepeatable: a second run of this seed had another digest, so a replay may not fail.")
+    return notes
 
 
 def _suggest_commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import glob
-import re
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,9 +15,12 @@ import msgspec
 
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.environments.printed_lines import read_printed_lines
 from splitbrain.harness.report.page.chart_data_types import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
+from splitbrain.harness.run.cited_log_line import CitedLine, find_printed_s
 from splitbrain.harness.run.status_log import StatusSample, find_log_offset
+from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files
 
 _MAX_LINES = 40
@@ -27,13 +28,6 @@ _CONTEXT_LINES = 20
 _MAX_LINE_BYTES = 1000
 _SAMPLE_DELAY_MS = 1000.0
 """How long after a line was printed a sample usually has counted it."""
-
-
-class CitedLine(NamedTuple):
-    """A line of a node's log that matched a fatal pattern. The first line has the number 1."""
-
-    path: Path
-    number: int
 
 
 class _TimedLine(NamedTuple):
@@ -53,16 +47,10 @@ class _Timestamp(msgspec.Struct):
 _decode = msgspec.json.Decoder(_Timestamp).decode
 
 
-def find_cited_line(directory: Path, reason: str) -> CitedLine | None:
-    """Return the line that a failure of the check `log-patterns` cites as `n1/node.log:12`, if the run has that log."""
-    if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", reason)) is None:
-        return None
-    paths = (path for path in node_files(directory, glob.escape(match[2])) if path.parent.name == match[1])
-    return next((CitedLine(path, int(match[3])) for path in paths), None)
-
-
 def find_line_period(line: CitedLine, samples: Mapping[str, Sequence[StatusSample]]) -> Period | None:
-    """Return about when a line was printed, or None if no sample counted it."""
+    """Return about when a line was printed, or None if that is unknown."""
+    if (time_s := find_printed_s(line)) is not None:
+        return Period(1000 * time_s, 1000 * time_s)
     if line.path.name != "node.log":
         return None
     lines = _time_lines_by_samples(line.path, samples.get(line.path.parent.name, ()))
@@ -81,18 +69,24 @@ def read_cited_excerpt(line: CitedLine) -> LogExcerpt:
 def read_log_excerpts(
     directory: Path, origin: Origin | None, samples: Mapping[str, Sequence[StatusSample]], violation: Period | None
 ) -> list[LogExcerpt]:
-    """Return excerpts from each node's log. Nodes without one, such as simulated nodes, are left out.
+    """Return excerpts from each node's log. Nodes without one, such as those of the simulated Raft, are left out.
 
-    The lines around the violation are found by the node's `samples`. A Raft node's lines have exact timestamps.
+    The lines around the violation are found by the node's `samples`. A Raft node's lines have exact timestamps, and so
+    have those of a simulated program.
     """
     excerpts = []
     for path in node_files(directory, "node.log"):
         node, around = path.parent.name, []
-        if violation and origin and (node not in samples or path.with_name("trace.jsonl").exists()):
+        printed = read_printed_lines(path.with_name(PRINTED_LINES))
+        timed = [_TimedLine(line.time / 1e6, line.time / 1e6, line.text) for line in printed]
+        if violation and timed:
+            around = _select_lines_around(timed, violation)
+        elif violation and origin and (node not in samples or path.with_name("trace.jsonl").exists()):
             around = _select_lines_around(_time_lines_by_timestamps(path, origin), violation)
         if violation and node in samples and not around:
             around = _select_lines_around(_time_lines_by_samples(path, samples[node]), violation)
-        last = [LogLine(text) for _, text in deque(_read_lines(path), maxlen=_MAX_LINES)]
+        texts = map(_format_line, timed[-_MAX_LINES:]) if timed else (text for _, text in _read_lines(path))
+        last = [LogLine(text) for text in deque(texts, maxlen=_MAX_LINES)]
         titled = ((f"Log of {node} around the violation", around), (f"Log of {node} at the end", last))
         excerpts += [LogExcerpt(title, lines) for title, lines in titled if lines]
     return excerpts

@@ -36,7 +36,7 @@ def read_node_timeline(
 ) -> NodeTimeline | None:
     """Return a node's timeline, or None if the times in its trace cannot be related to the run's clock.
 
-    `origin` is the start of the run. It is None for a simulated run, whose traces use the same clock as its history.
+    `origin` is the start of the run. It is None for the simulated Raft, whose traces use the same clock as its history.
     """
     clock, start_ns = (origin.clock, origin.monotonic_ns) if origin else (VIRTUAL_CLOCK, 0)
     uptimes: list[Period] = []
