@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from typing import ClassVar
 
@@ -12,6 +13,7 @@ from splitbrain.harness.environments.base import Environment, Grudge, Node, Node
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
+from splitbrain.harness.environments.sim.recording import Recording
 from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -31,6 +33,10 @@ class SimulatedEnvironment(SimRuntime, Environment):
     @property
     def digest(self) -> Digest:
         return self._digest
+
+    @abstractmethod
+    def record(self, times_ns: Iterable[int]) -> Recording:
+        """Record the run up to the last of these times, without changing it. Call this before `setup`."""
 
     def cleanup_record(self) -> None:
         return None

@@ -80,7 +80,7 @@ class SimEnvironment(SimulatedEnvironment):
         return None
 
     def record(self, times_ns: Iterable[int]) -> Recording:
-        """Record the run up to the last of these times, and the nodes' states at each. Call this before `setup`."""
+        """See `SimulatedEnvironment.record`. The recording also has the nodes' states at each of the times."""
         self._recording = Recording(self._loop, times_ns)
         self.network.on_drop = note_drop
         return self._recording

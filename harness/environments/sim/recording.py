@@ -22,6 +22,9 @@ class Message(msgspec.Struct, eq=False):
     """One message, however often it arrives. `drops` says why it, or a copy of it, did not reach its destination.
 
     `is_heartbeat` also holds for the reply to a heartbeat. A client's request has its `reply`, once there is one.
+
+    A program's reply to a client also has its `request`. A message that `is_reliable` is retransmitted after a drop.
+    `folded_name` is what to call it where it is only counted, if not by its `name`.
     """
 
     source: str
@@ -34,6 +37,9 @@ class Message(msgspec.Struct, eq=False):
     drops: list[str] = []
     deliveries: int = 0
     reply: Message | None = None
+    request: Message | None = None
+    is_reliable: bool = False
+    folded_name: str = ""
 
     def __str__(self) -> str:
         return f"{self.name}: {self.fields}" if self.fields else self.name
@@ -47,6 +53,9 @@ class Step(msgspec.Struct, frozen=True):
 
     `is_duplicate` marks the receipt of a message that has arrived before, even if it was dropped then. `is_reading`
     holds while a client waits for this node to serve a read.
+
+    The effects of a program are the lines that it prints. Its role is `up` after a start, `down` after a stop, and
+    otherwise empty.
     """
 
     time_ns: int

@@ -6,7 +6,7 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -34,7 +34,7 @@ from splitbrain.harness.environments.membership_changes import Members, next_mem
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.printed_lines import PrintedLine, write_printed_lines
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
-from splitbrain.harness.environments.sim.recording import CLIENTS
+from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
 from splitbrain.harness.environments.sim_programs.adapter_side import AdapterSettings, AdapterSide
@@ -44,7 +44,7 @@ from splitbrain.harness.environments.sim_programs.host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
 from splitbrain.harness.environments.sim_programs.node import ProgramNode
 from splitbrain.harness.environments.sim_programs.opened_files import OpenedFiles, find_library_versions
-from splitbrain.harness.environments.sim_programs.transport import Transport
+from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
@@ -86,6 +86,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._has_disk_faults = has_disk_faults
         self._nodes: dict[Node, ProgramNode] = {}
         self._opened_files = OpenedFiles()
+        self._recorder = Recorder(self._loop)
         self._python_versions: dict[str, None] = {}
         self._resources = ExitStack()
         self._log_patterns: Collection[str] = ()
@@ -103,6 +104,10 @@ class ProgramEnvironment(SimulatedEnvironment):
     def origin(self) -> Origin:
         has_drifted = any(node.host.clock.has_drifted for node in self._nodes.values())
         return Origin("" if has_drifted else boot_id(), BOOT_NS, EPOCH_NS)
+
+    def record(self, times_ns: Iterable[int]) -> Recording:
+        self._recorder = Recorder(self._loop, times_ns)
+        return self._recorder.recording
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         with self._resources:  # also after an error or a signal, which leave no time for `teardown`
@@ -144,8 +149,8 @@ class ProgramEnvironment(SimulatedEnvironment):
         launcher = Launcher(directories, addresses)
         self._resources.callback(self._close_launcher, launcher)
         nodes_by_address = {address: name for name, address in addresses.items()}
-        self._transport = Transport(self._loop, self.network, self._seed, nodes_by_address)
-        simulation = Simulation(self._seed, self._loop, self._transport, launcher, self.digest, self._opened_files)
+        self._transport = self._recorder.create_transport(self.network, self._seed, nodes_by_address)
+        simulation = Simulation(self._seed, self._loop, self._transport, launcher, self.digest, self._opened_files, self._recorder)
         hosts = [Host(directory.name, directory, simulation, self._handle_line) for directory in directories]
         for index, host in enumerate(hosts):
             self._resources.callback(host.close)
@@ -168,6 +173,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         launcher.close()
 
     async def teardown(self) -> bool:
+        self._recorder.close()
         self._resources.close()
         return True
 
@@ -317,6 +323,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._log_patterns, self._notify_log = patterns, notify
 
     def _handle_line(self, host: Node, line: PrintedLine) -> None:
+        self._recorder.note_line(host, line.text)
         if host == CLIENTS:
             self.say(f"the adapter printed: {line.text}")
             return

@@ -19,6 +19,7 @@ from splitbrain.harness.environments.sim_programs.disk_mirror import FileId, ide
 from splitbrain.harness.environments.sim_programs.host_output import HostOutput
 from splitbrain.harness.environments.sim_programs.launch import Launcher
 from splitbrain.harness.environments.sim_programs.opened_files import OpenedFiles
+from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.sim_programs.transport import Transport
 
 _SLOW_PERIOD_NS: Final = 100_000_000
@@ -34,6 +35,7 @@ class Simulation(NamedTuple):
     launcher: Launcher
     digest: Digest
     opened_files: OpenedFiles
+    recorder: Recorder
 
 
 class Host:

@@ -42,6 +42,7 @@ class ProgramNode:
         """What the node printed while its disk returned errors."""
         self._index = index
         self._launcher, self._loop = host.simulation.launcher, host.simulation.loop
+        self._recorder = host.simulation.recorder
         self._is_stopping = False
 
     # -- setup
@@ -98,9 +99,11 @@ class ProgramNode:
                 if (launch := self._prepare(command, variables)) is None:
                     raise build_refusal(self.host.name, f"`{short(shlex.join(command))}` is not a Python program")
                 self.programs[role] = Program(self.host, launch, partial(self._record_exit, role))
+                self._recorder.note_start(self.host.name, role)
 
     def _record_exit(self, role: str, program: Program, status: int) -> None:
         del self.programs[role]
+        self._recorder.note_stop(self.host.name, role, describe_status(status))
         if not self._is_stopping:
             lines = self.host.output.list_last_lines()
             details = {"words": lines[-1] if lines else None, "time_ns": self._loop.now_ns, "last_lines": lines}
@@ -116,6 +119,7 @@ class ProgramNode:
             del self.programs[name]
             if program.is_running:
                 program.kill()
+                self._recorder.note_stop(self.host.name, name, "is killed")
         return bool(selected)
 
     def terminate(self) -> None:
@@ -164,6 +168,7 @@ class ProgramNode:
                 self.kill()  # after a disk error, many correct programs stop serving until they are restarted
             if disk.setting.volatile:
                 disk.lose_power([posixpath.relpath(log, "data") for log in logs])
+                self._recorder.note_power_failure(self.host.name)
             if has_errors and disk.mirror is not None:
                 disk.mirror.keep_failed_writes()
                 self.error_output[-1] = self.error_output[-1]._replace(end=output.size)

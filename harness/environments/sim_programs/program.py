@@ -113,6 +113,7 @@ class Program:
             return
         if not self._is_in_sync:
             inputs, self._inputs = self._inputs, []
+            self._simulation.recorder.note_inputs(self.node, inputs)
             self._channel.send((*self._host.clock.read_ns(), inputs))
             self._finish_step()
         elif (answer := self._sync_answer) is not None:

@@ -91,9 +91,9 @@ class Transport:
             del self._bindings[owner.node, kind, port]
 
     def datagram(self, owner: SocketOwner, source: Address, destination: Address, data: bytes) -> None:
-        def deliver(node: Node, _: bytes) -> None:
+        def deliver(node: Node, packet: bytes) -> None:
             if (binding := self._find_binding(node, SOCK_DGRAM, destination)) is not None:
-                binding.owner.post("socket", "receive_datagram", binding.socket, data, source)
+                binding.owner.post("socket", "receive_datagram", binding.socket, packet, source)
             elif not is_broadcast and not self._network.is_cut(node, owner.node):
                 self._report_unreachable_port(owner, source, destination)
 

@@ -11,21 +11,26 @@ from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.diagram.diagram_file import MAX_TEXT_LENGTH, Diagram, Row
+from splitbrain.harness.report.diagram.program_steps import choose_steps
 from splitbrain.harness.report.diagram.repetitions import find_repetitions
 from splitbrain.harness.report.diagram.rows import Marker, build_rows
 from splitbrain.harness.report.diagram.state_table import compare_states
 from splitbrain.harness.run import failure_timeline
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.violation_records import LivenessViolation
-from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.stored_runs.saved_run import SavedResults, convert_or_none, load_results
+from splitbrain.harness.store import HISTORY, RunDirectory
+from splitbrain.harness.stored_runs.saved_run import SavedResults, convert_or_none, load_results, read_events
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import has_built_in_nodes
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import MAX_INTEGER
 
@@ -39,7 +44,8 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     """
     results, check = load_results(run).with_failure_first(signature), signature.checker
     liveness = convert_or_none(results.checks[check].violation, LivenessViolation)
-    last_ns = _find_end_ns(results, check, liveness)
+    last_ns = _find_end_ns(run, results, check, liveness)
+    has_programs = not has_built_in_nodes(SYSTEMS.find(test.system))
     earlier = failure_timeline.find_earlier_violations(results, check)
     times_ns = {name: _to_ns(entry.time_s) for name, entry in earlier.items() if _to_ns(entry.time_s) < last_ns}
     recording = _record(test, digest, [*times_ns.values(), last_ns])
@@ -51,23 +57,30 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
         text = short(f"check {name}: {results.checks[name].reason}", MAX_TEXT_LENGTH)
         time_s, cited = min(time_ns, end_ns) / 1e9, failure_timeline.list_cited_nodes(results, name)
         markers.append(Marker(min(time_ns, end_ns), Row(time_s, "violation", text), follows_steps=True))
-        states.append(compare_states(time_s, text, recording.states[time_ns], cited))
-    rows, arrows = build_rows(recording.steps, markers, is_liveness_failure=liveness is not None)
+        if not has_programs:
+            states.append(compare_states(time_s, text, recording.states[time_ns], cited))
+    steps, drawn = list(recording.steps), None
+    if has_programs:
+        fault_times_ns = [marker.time_ns for marker in markers if marker.row.kind in ("fault", "heal")]
+        steps, drawn = choose_steps(steps, read_events(run / HISTORY) or (), fault_times_ns)
+    rows, arrows = build_rows(steps, markers, liveness is not None, drawn)
+    diagram = Diagram([CLIENTS, *test.nodes], rows, arrows, states, has_programs=has_programs)
     if liveness is None:
-        return Diagram([CLIENTS, *test.nodes], rows, arrows, states)
+        return diagram
     begin_ns = max(0, end_ns - _REPETITION_PERIOD_NS)
     repetitions = find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
-    return Diagram([CLIENTS, *test.nodes], rows, arrows, states, repetitions, (begin_ns / 1e9, end_ns / 1e9))
+    return replace(diagram, repetitions=repetitions, repetition_period_s=(begin_ns / 1e9, end_ns / 1e9))
 
 
 def _to_ns(time_s: float) -> int:
     return round(time_s * 1e9)
 
 
-def _find_end_ns(results: SavedResults, check: str, liveness: LivenessViolation | None) -> int:
+def _find_end_ns(run: Path, results: SavedResults, check: str, liveness: LivenessViolation | None) -> int:
     """Return the time of the violation. One without a time lasts to the end of the run, or of its lasting faults."""
-    if (time_s := failure_timeline.violation_s(results, check)) is not None:
-        return _to_ns(time_s)
+    for time_s in failure_timeline.violation_s(results, check), failure_timeline.find_fatal_line_s(run, results, check):
+        if time_s is not None:
+            return _to_ns(time_s)
     ends_s = {row.fault: row.end for row in results.fault_rows if liveness and row.fault in liveness.lasting}
     return min((_to_ns(end_s) - 1 for end_s in ends_s.values() if end_s is not None), default=MAX_INTEGER)
 
@@ -76,12 +89,12 @@ def _record(test: Test, digest: str | None, times_ns: Iterable[int]) -> Recordin
     recordings = []
 
     def watch(environment: Environment) -> AbstractContextManager[None]:
-        assert isinstance(environment, SimEnvironment), "only simulated runs can be recorded"
+        assert isinstance(environment, SimulatedEnvironment), "only simulated runs can be recorded"
         recordings.append(environment.record(times_ns))
         return nullcontext()
 
     with tempfile.TemporaryDirectory() as scratch:
-        if run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch).digest != digest:
+        if run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch, repeats_failure=False).digest != digest:
             raise EnvironmentFailure("the run took another course when it was simulated again")
     return recordings[0]
 

@@ -75,7 +75,10 @@ class Repetition(msgspec.Struct, frozen=True):
 
 
 class Diagram(msgspec.Struct, frozen=True):
-    """The events that led to a violation. Only a liveness failure has `repetitions`, seen in `repetition_period_s`."""
+    """The events that led to a violation. Only a liveness failure has `repetitions`, seen in `repetition_period_s`.
+
+    With `has_programs`, the nodes are not the built-in Raft: they have no `states`, and their effects are printed lines.
+    """
 
     lanes: Annotated[Sequence[Text], Meta(max_length=256)]
     rows: Annotated[Sequence[Row], Meta(max_length=MAX_ROWS)]
@@ -83,6 +86,7 @@ class Diagram(msgspec.Struct, frozen=True):
     states: Sequence[StateTable] = ()
     repetitions: Sequence[Repetition] = ()
     repetition_period_s: tuple[Seconds, Seconds] | None = None
+    has_programs: bool = False
 
     def __post_init__(self) -> None:
         lanes = set(self.lanes)

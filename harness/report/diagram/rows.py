@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby
 
 import msgspec
@@ -43,13 +44,18 @@ class _Line(msgspec.Struct, eq=False):
 
 
 def build_rows(
-    steps: Iterable[Step], markers: Iterable[Marker], is_liveness_failure: bool
+    steps: Iterable[Step], markers: Iterable[Marker], is_liveness_failure: bool, drawn: Container[Step] | None = None
 ) -> tuple[list[Row], list[Arrow]]:
-    """Return at most `MAX_ROWS` rows in the order of events, and their arrows. The last marker is a violation."""
+    """Return at most `MAX_ROWS` rows in the order of events, and their arrows. The last marker is a violation.
+
+    Only the steps in `drawn` get rows; by default, those that matter in the built-in Raft.
+    """
     events: list[Step | Marker] = [*markers, *steps]
     events.sort(key=lambda event: (event.time_ns, isinstance(event, Marker) and event.follows_steps))
-    lines = list(_merge_lines(_fold(events, _choose_messages(events))))
-    lines = _limit_length(_cut_after_last_fault(lines) if is_liveness_failure else lines)
+    is_drawn = partial(_is_drawn, chosen=_choose_messages(events)) if drawn is None else drawn.__contains__
+    lines = list(_merge_lines(_fold(events, is_drawn)))
+    exceptions = "faults, restarts, truncations and new leaders" if drawn is None else "faults and restarts"
+    lines = _limit_length(_cut_after_last_fault(lines) if is_liveness_failure else lines, exceptions)
     return list(_label_rows(lines)), list(_find_arrows(lines))
 
 
@@ -91,14 +97,13 @@ def _is_drawn(step: Step, chosen: set[Message]) -> bool:
     return step.message in chosen and not (step.is_duplicate and step.time_ns - step.message.sent_ns > _LATE_NS)
 
 
-def _fold(events: Iterable[Step | Marker], chosen: set[Message]) -> Iterator[_Line]:
+def _fold(events: Iterable[Step | Marker], is_drawn: Callable[[Step], bool]) -> Iterator[_Line]:
     """Yield a line for each event that is drawn, and one that counts the messages between two such events."""
     folded: list[Step] = []
     previous_ns = 0
     for event in events:
-        if isinstance(event, Step) and not _is_drawn(event, chosen):
-            assert event.message is not None
-            if event.kind == "send" or event.is_duplicate or event.message.source == CLIENTS:
+        if isinstance(event, Step) and not is_drawn(event):
+            if event.message is None or event.kind == "send" or event.is_duplicate or event.message.source == CLIENTS:
                 folded.append(event)
             continue
         # A few messages are carried over to the next count, or they would interrupt every exchange.
@@ -117,9 +122,10 @@ def _describe_folded(steps: Iterable[Step]) -> str:
     counts: Counter[tuple[str, str]] = Counter()
     links: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
     for step in steps:
-        message = step.message
-        assert message is not None
-        name = "heartbeat or reply" if message.is_heartbeat else message.name
+        if (message := step.message) is None:
+            counts["repeated output", ""] += 1
+            continue
+        name = "heartbeat or reply" if message.is_heartbeat else message.folded_name or message.name
         if step.is_duplicate:
             key = f"old message to {step.node} again, without effect", ""
         else:
@@ -173,8 +179,8 @@ def _cut_after_last_fault(lines: list[_Line]) -> list[_Line]:
     return [*kept, _Line(Row(rest[0].row.time_s, "omitted", text)), *violations]
 
 
-def _limit_length(lines: list[_Line]) -> list[_Line]:
-    """Keep the lines that lead up to each violation and, of the others, the latest notable ones."""
+def _limit_length(lines: list[_Line], exceptions: str) -> list[_Line]:
+    """Keep the lines that lead up to each violation and, of the others, the latest notable ones: `exceptions`."""
     if len(lines) <= MAX_ROWS:
         return lines
     ends = [index for index, line in enumerate(lines) if line.row.kind == "violation"]
@@ -186,9 +192,7 @@ def _limit_length(lines: list[_Line]) -> list[_Line]:
         indexes = list(group)
         shown = [lines[index] for index in indexes if is_complete or index in notable]
         if not is_complete:
-            text = (
-                f"{len(indexes) - len(shown):,} rows are left out, except faults, restarts, truncations and new leaders"
-            )
+            text = f"{len(indexes) - len(shown):,} rows are left out, except {exceptions}"
             shown.insert(0, _Line(Row(lines[indexes[0]].row.time_s, "omitted", text)))
             shown.append(_Line(Row(lines[indexes[-1]].row.time_s, "omitted", "all rows are shown from here on")))
         kept += shown
@@ -234,7 +238,9 @@ def _describe_send(messages: Sequence[Message]) -> str:
     """Return the label of a message that was sent to several nodes, with the reasons why some did not get it."""
     missed: defaultdict[str, list[str]] = defaultdict(list)
     for message in messages:
-        if message.drops:
+        if message.drops and message.is_reliable and message.deliveries:
+            missed[f"dropped, {message.drops[0]}, and retransmitted"].append(message.destination)
+        elif message.drops:
             missed[f"{'a copy ' * bool(message.deliveries)}dropped, {message.drops[0]}"].append(message.destination)
         elif not message.deliveries and message.destination != CLIENTS:
             missed["not received"].append(message.destination)
@@ -245,7 +251,8 @@ def _describe_send(messages: Sequence[Message]) -> str:
 
 def _describe_receipt(step: Step, message: Message, has_fields: bool) -> str:
     is_late = step.time_ns - message.sent_ns > _LATE_NS
-    notes = ["duplicate"] * step.is_duplicate + [f"sent at {message.sent_ns / 1e9:.4f} s"] * is_late
+    notes = ["duplicate"] * step.is_duplicate + ["retransmitted"] * (message.is_reliable and bool(message.drops))
+    notes += [f"sent at {message.sent_ns / 1e9:.4f} s"] * is_late
     source = "client" if message.source == CLIENTS else message.source
     text = f"← {source}  {message if has_fields or is_late else message.name}"
     return f"{text} [{', '.join(notes)}]" if notes else text

@@ -20,15 +20,22 @@ _PAGE_PX = 1200
 _CHARACTER_PX = 7.3
 _MIN_COLUMNS = 70
 _INDENT = " " * 19
-_ROLES = ("follower", "pre_candidate", "candidate", "leader")
+_ROLES = ("up", "follower", "pre_candidate", "candidate", "leader")
 
 _ANCHOR = ' id="violation"'
-_LEGEND = (
-    '<p class="note">Events are in order from top to bottom, not to scale. → sends a message, ← receives one, and ⇒ is '
+_RAFT_NOTE = (
     "what changes in the node. 7@2 is the entry at index 7, of term 2. [0] is a key, and session 3 #1 is the first "
     "command of a client's session. Heartbeats and repeated messages are only counted, unless they change a node or "
-    'confirm a read. <a href="#violation">Go to the violation</a>.</p>'
-    '<p class="legend"><span class="leader">leader, with its term</span> <span class="candidate">candidate</span> '
+    "confirm a read."
+)
+_PROGRAM_NOTE = (
+    "what the node prints. [0] in an operation is its key. Status polls, and periodic or repeated messages, are only "
+    "counted, unless they make a node print something new."
+)
+_RAFT_ROLES = '<span class="leader">leader, with its term</span> <span class="candidate">candidate</span> '
+_LEGEND = (
+    '<p class="note">Events are in order from top to bottom, not to scale. → sends a message, ← receives one, and ⇒ is '
+    '{note} <a href="#violation">Go to the violation</a>.</p><p class="legend">{roles}'
     '<span class="down">down</span> <span class="delivered">delivered</span> <span class="dropped">dropped</span> '
     '<span class="duplicated">duplicate</span> <span class="operation">operation of the counterexample</span></p>'
 )
@@ -92,9 +99,10 @@ def _render_space_time(diagram: Diagram) -> str:
         for index, (row, lines) in enumerate(zip(diagram.rows, labels, strict=True))
     )
     shapes = [*_draw_lanes(diagram.rows, xs, ys), *(_draw_arrow(arrow, xs, ys) for arrow in diagram.arrows)]
+    note, roles = (_PROGRAM_NOTE, "") if diagram.has_programs else (_RAFT_NOTE, _RAFT_ROLES)
     return render_section(
         "Space-time diagram",
-        _LEGEND,
+        _LEGEND.format(note=note, roles=roles),
         f'<div class="space-time" style="--lanes:{width}px"><div><div class="lanes">{names}</div>'
         f'<div class="events">\n{events}\n</div>'
         f'<svg aria-hidden="true" style="height:{tops[-1]}px">{_ARROW_HEAD}{"".join(shapes)}</svg></div></div>',
