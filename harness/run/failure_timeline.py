@@ -256,7 +256,7 @@ def _rank_lines(lines: Sequence[PrintedLine], moments_s: Sequence[float]) -> lis
         position = bisect_left(moments_s, time_s)
         return min(abs(time_s - moment_s) for moment_s in moments_s[max(0, position - 1) : position + 1])
 
-    indexes = sorted(reversed(range(len(lines))), key=measure_distance_s)
+    indexes = sorted(range(len(lines)), key=lambda index: (measure_distance_s(index), -index))
     nearest = {lines[index].text: index for index in reversed(indexes)}
     return sorted(indexes, key=lambda index: nearest[lines[index].text] != index)
 

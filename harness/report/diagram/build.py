@@ -94,7 +94,10 @@ def _record(test: Test, digest: str | None, times_ns: Iterable[int]) -> Recordin
         return nullcontext()
 
     with tempfile.TemporaryDirectory() as scratch:
-        if run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch, repeats_failure=False).digest != digest:
+        if (
+            run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch, repeats_failure=False).digest
+            != digest
+        ):
             raise EnvironmentFailure("the run took another course when it was simulated again")
     return recordings[0]
 

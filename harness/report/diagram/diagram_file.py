@@ -77,7 +77,7 @@ class Repetition(msgspec.Struct, frozen=True):
 class Diagram(msgspec.Struct, frozen=True):
     """The events that led to a violation. Only a liveness failure has `repetitions`, seen in `repetition_period_s`.
 
-    With `has_programs`, the nodes are not the built-in Raft: they have no `states`, and their effects are printed lines.
+    With `has_programs`, the nodes are not the built-in Raft. They have no `states`, and effects are printed lines.
     """
 
     lanes: Annotated[Sequence[Text], Meta(max_length=256)]

@@ -79,7 +79,9 @@ def choose_steps(
     chosen = set(_choose_messages([message for message in messages if message not in polls], operations, changes_ns))
     for message in polls:
         message.folded_name = "status poll or reply"
-    lines = _Repeats((text, step.node) for step in steps if not operations.is_any_open(step.time_ns) for text in step.effects)
+    lines = _Repeats(
+        (text, step.node) for step in steps if not operations.is_any_open(step.time_ns) for text in step.effects
+    )
     kept = []
     for step in steps:
         period, is_drawn_anyway = bisect_right(changes_ns, step.time_ns), step.message in chosen
