@@ -28,6 +28,7 @@ from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.environments.docker.run_resources import FUSE_DEVICE, NO_FUSE, run_labels
+from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.environments.user_namespace import open_user_namespace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import choose_environment
@@ -39,6 +40,7 @@ _TIMEOUT_S = 10.0
 _PIPED_WIDTH = 120
 _MIN_FREE_DISK_BYTES = 2 << 30
 _APT_INSTALL = "apt-get install"
+_PROGRAM_SIMULATOR = "program simulator"
 
 
 class Missing(Exception):  # noqa: N818 - a finding, not an error
@@ -75,7 +77,7 @@ def doctor_command(
 ) -> None:
     """Show what this machine supports, what is missing, and what that is needed for.
 
-    Always exits with 0, because the simulator needs nothing.
+    Always exits with 0, because simulating the built-in Raft needs nothing.
     """
     findings = [_diagnose(check) for check in CHECKS]
     reasons = {name: choose_environment.why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
@@ -91,6 +93,8 @@ def doctor_command(
     terminal.table(titles, rows, colours={"yes": "green", "no": "yellow"}, piped_width=_PIPED_WIDTH)
     terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
     terminal.lines(f"{name}: {f'no: {reason}' if reason else 'yes'}" for name, reason in reasons.items())
+    programs = next(finding for finding in findings if finding.name == _PROGRAM_SIMULATOR)
+    terminal.lines([f"sim, for Python programs: {'yes' if programs.present else f'no: {programs.found}'}"])
     terminal.lines(f"--nemesis disk or clock with --env {name}: {reason}" for name, reason in no_layers.items())
     selected, _ = choose_environment.choose("auto")
     terminal.lines([f"splitbrain run --env auto uses {selected}"])
@@ -189,6 +193,25 @@ def _probe_layer(layer: str) -> str:
     return "works"
 
 
+_SECCOMP_SCRIPT = f"""
+import struct
+from {availability.__package__}.virtual_kernel.confinement import install_filter
+install_filter(struct.pack("HBBI", 0x06, 0, 0, 0x7FFF0000))  # one instruction, which allows every call
+"""
+
+
+def _probe_program_simulator() -> str:
+    """Check the platform, Python and greenlet, and that a process may have a seccomp listener. Raises `Missing`."""
+    if reason := availability.why_unavailable():
+        raise Missing(reason, "pip install greenlet" if "greenlet" in reason else "")
+    try:
+        _read_first_output_line(sys.executable, "-P", "-c", _SECCOMP_SCRIPT)
+    except Missing as error:
+        remedy = "allow the system call seccomp in this container or sandbox, or use --env local"
+        raise Missing(f"a seccomp listener is not permitted: {error}", remedy) from error
+    return "works"
+
+
 def _probe_free_disk() -> str:
     """Return the free space in /var/tmp as text. Raises `Missing` if it is too small."""
     free = shutil.disk_usage("/var/tmp").free
@@ -270,6 +293,12 @@ def _probe_fuse_in_containers() -> str:
 
 CHECKS = (
     Requirement("Python", "everything", "install Python 3.11 or newer", _probe_python),
+    Requirement(
+        _PROGRAM_SIMULATOR,
+        "--env sim for Python programs",
+        "use a machine and a Python that it supports, or use --env local",
+        _probe_program_simulator,
+    ),
     Requirement("Docker SDK", "--env docker", "pip install docker", partial(_probe_package, "docker")),
     Requirement("Docker Engine", "--env docker", f"start one, or {_APT_INSTALL} docker.io", _probe_engine),
     Requirement(

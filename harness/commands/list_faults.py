@@ -9,6 +9,7 @@ import msgspec
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Cell, Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
+from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
@@ -54,14 +55,14 @@ def _format_table_row(row: _FaultListing) -> tuple[Cell, ...]:
 
 def _describe_fault(fault: type[Fault]) -> _FaultListing:
     examples = {**{name: parameter.example for name, parameter in fault.parameters.items()}, **fault.text_parameters}
+    capabilities = {name: environment.capabilities for name, environment in ENVIRONMENTS.items()}
+    capabilities["sim"] |= availability.CAPABILITIES
     return _FaultListing(
         fault=fault.name,
         does=fault.about,
         choices=[f"{choice}: {' '.join(options)}" for choice, options in fault.choices.items()],
         parameters=[f"{name}={example}" for name, example in examples.items()],
-        environments=[
-            name for name, environment in ENVIRONMENTS.items() if fault.capability in environment.capabilities
-        ],
+        environments=[name for name, offered in capabilities.items() if fault.capability in offered],
         needs=fault.requires,
         proof=fault.proof,
         may_break=fault.may_break,

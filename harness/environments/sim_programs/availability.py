@@ -8,8 +8,11 @@ import sys
 from importlib.util import find_spec
 from typing import Final
 
+from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import SUPPORTED_VERSIONS
 from splitbrain.harness.errors import missing_package, needs_linux
+
+CAPABILITIES: Final = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.PACKET_REPLAY}
 
 _MIN_LINUX: Final = (5, 14)
 """From this version on, a seccomp listener can answer a call with a descriptor."""
