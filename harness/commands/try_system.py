@@ -27,7 +27,7 @@ from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
 from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, has_built_in_nodes
 from splitbrain.harness.test import Test, define
 
 _EXCLUDED_OPTIONS = (
@@ -58,7 +58,7 @@ def try_command(
 
     Exits with 0 if all steps pass, 1 if a step fails, 2 if a step was skipped.
     """
-    environment = _choose_real_environment(options["env"], SYSTEMS.find(system).image is not None)
+    environment = _choose_environment(options["env"], SYSTEMS.find(system))
     test_options = Options(
         **{**options, "env": environment, "system": system, "nemesis": "none", "concurrency": _CLIENTS}
     )
@@ -138,22 +138,22 @@ def _keep_logs(scratch: Path, logs: Sequence[Path]) -> list[str]:
     return [str(kept / log) for log in existing]
 
 
-def _choose_real_environment(name: str, has_image: bool) -> str:
-    """Return the environment to use: by default the one that starts soonest. Raises `UsageError`.
+def _choose_environment(name: str, system: type[System]) -> str:
+    """Return the environment to use: by default the real one that starts soonest. Raises `UsageError`.
 
-    With `has_image`, the default is Docker if it is available.
+    If the system has an `image`, the default is Docker if it is available.
     """
-    if name == SimEnvironment.name:
-        raise UsageError("--env sim: a smoke test needs real nodes; use local or docker")
+    if name == SimEnvironment.name and has_built_in_nodes(system):
+        raise UsageError(f"--env sim: the simulator does not run the command of {system.name}; use local or docker")
     if name != AUTO:
         return choose_environment.choose(name)[0]
-    candidates = ("docker", "local") if has_image else ("local", "docker")
+    candidates = ("docker", "local") if system.image is not None else ("local", "docker")
     reasons = {candidate: choose_environment.why_unavailable(ENVIRONMENTS[candidate]) for candidate in candidates}
     for candidate, reason in reasons.items():
         if reason is None:
             return candidate
     details = "; ".join(f"no {candidate}: {reason}" for candidate, reason in reasons.items())
-    raise UsageError(f"a smoke test needs real nodes: {details}")
+    raise UsageError(f"a smoke test needs real nodes, or --env sim for a Python program: {details}")
 
 
 def _choose_exit_code(findings: Sequence[Finding]) -> int:

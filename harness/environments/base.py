@@ -24,7 +24,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, TypeVarTuple
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import Listener, Measurement, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurement_types import Listener, Measurement, PortUse, ProcessExit, ProcessSample
 from splitbrain.harness.agent.packet_scheduler import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
@@ -204,7 +204,7 @@ class Connections(Runtime):
         return await function(*arguments)
 
     def create_client(self, open_client: Callable[[Connections, Node, float], T], node: Node, timeout_s: float) -> T:
-        """Return a client that `System.open_client` creates wherever `call_adapter` runs code."""
+        """Return a client that `open_client`, usually the system's, creates wherever `call_adapter` runs code."""
         return open_client(self, node, timeout_s)
 
 
@@ -464,6 +464,10 @@ class Machines(Runtime):
         """Return whether the node's process exists, or that of each of its roles; a paused one does."""
         observation = await self.observe(node)
         return all(process.pid is not None for process in (observation, *observation.roles.values()))
+
+    async def find_port_use(self, node: Node) -> PortUse:
+        """Return what listens on the port of the node's service, or where the node listens instead."""
+        return (await self.observe(node)).get(PortUse)
 
     async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
         """Return the processes that still listen on the node's port after the node's main process has exited."""

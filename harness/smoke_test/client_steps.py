@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from inspect import isawaitable, iscoroutine
 from itertools import pairwise
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.client_error_counts import is_timeout_error
 from splitbrain.harness.run.coverage_checks import count_overlaps
-from splitbrain.harness.smoke_test.shared_cluster import Fixture, short_repr, without_version
+from splitbrain.harness.smoke_test.adapter_calls import find_blocking, short_repr, use_and_close_client
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
 from splitbrain.harness.systems.timeouts import describe_setting
-from splitbrain.harness.systems.user_client_wrapper import UserClient
 from splitbrain.harness.workloads import WORKLOADS
 
 _ROUNDS = 3
@@ -132,7 +127,8 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     """
     events = await fixture.run_concurrent_clients()
     fixture.examples = {event.f: event for event in events if event.type == "invoke"}
-    for method, seconds in fixture.system.blocking().methods.items():
+    blocking = await fixture.environment.call_adapter(find_blocking, fixture.system)
+    for method, seconds in blocking.methods.items():
         problem = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
         raise StepFailed(f"{problem}; await the slow call, or make it a plain method without `async`")
     completions = [event for event in events if event.type != "invoke"]
@@ -167,80 +163,16 @@ async def check_close(fixture: Fixture) -> str:
 
     Raises `NotApplicable` for a built-in client, or one without `close`.
     """
-    system, environment, node = fixture.system, fixture.environment, fixture.test.nodes[0]
+    system, environment = fixture.system, fixture.environment
     if type(system).open_client is not System.open_client:
         raise NotApplicable("the system uses a built-in client")
-    nodes, loop = [environment.location(name) for name in environment.nodes], asyncio.get_running_loop()
-    ended: asyncio.Future[BaseException | None] = loop.create_future()
-
-    def end(error: BaseException | None) -> None:
-        loop.call_soon_threadsafe(_set_result_once, ended, error)
-
-    client = UserClient(
-        lambda: _observe_close(system.client(environment.location(node), nodes), end), fixture.call_timeout_s
-    )
     try:
-        await client.open()
-        with suppress(Definite, Indefinite, UsageError):  # the `read` step reports these
-            await client.call("read", fixture.new_key())
+        await environment.call_adapter(
+            use_and_close_client, system, environment, fixture.new_key(), fixture.call_timeout_s
+        )
     except Definite as failure:
         raise StepSkipped(f"`client` {fixture.describe_error(failure)}") from failure
-    finally:
-        client.close()
-    try:
-        async with asyncio.timeout(system.close_timeout_s):
-            error = await ended
-    except TimeoutError:
-        hint = f"it must not wait for the node, unless you raise {describe_setting('close_timeout')}"
-        raise StepFailed(f"`close` did not return within {system.close_timeout_s:g} s; {hint}") from None
-    if isinstance(error, NotApplicable):
-        raise error
-    if error is not None:
-        raise StepFailed(f"`close` raised {type(error).__name__}: {error}{fixture.error_location(error)}")
     return "`close` returned without an error"
-
-
-def _set_result_once(ended: asyncio.Future[BaseException | None], error: BaseException | None) -> None:
-    if not ended.done():
-        ended.set_result(error)
-
-
-class _CloseObserver:
-    """A proxy for a client that calls `end` with the exception that `close` raised, or with None."""
-
-    def __init__(self, client: object, end: Callable[[BaseException | None], None]) -> None:
-        self._client, self._end = client, end
-
-    def __getattr__(self, name: str) -> object:
-        return getattr(self._client, name)
-
-    def close(self) -> Awaitable[None] | None:
-        """Close the wrapped client, and pass the resulting exception, or None, to the `end` callback.
-
-        A missing `close` is reported as `NotApplicable`. The result, unless None, must be awaited for the report.
-        """
-        try:
-            if not hasattr(self._client, "close"):
-                raise NotApplicable("clients have no `close`, so connections stay open until garbage collection")
-            return self._report(self._client.close())
-        except BaseException as error:  # noqa: BLE001 - reported
-            self._end(error)
-            return None
-
-    async def _report(self, closing: object) -> None:
-        """Await the result of `close` if it is awaitable, and pass its exception, or None, to the `end` callback."""
-        try:
-            if isawaitable(closing):
-                await closing
-        except BaseException as error:  # noqa: BLE001 - reported
-            self._end(error)
-        else:
-            self._end(None)
-
-
-async def _observe_close(client: object, end: Callable[[BaseException | None], None]) -> _CloseObserver:
-    """Wrap the client, awaiting it first if necessary, so that `end` receives the outcome of closing it."""
-    return _CloseObserver(await client if iscoroutine(client) else client, end)
 
 
 async def check_errors(fixture: Fixture) -> str:

@@ -1,7 +1,7 @@
 """The smoke test step that checks where nodes store their data.
 
-Local nodes share this machine's disk. If they write to the same files, a program that replicates nothing looks like a
-working cluster, and each run reads the data of the previous one.
+Local and simulated nodes share this machine's disk. If they write to the same files, a program that replicates nothing
+looks like a working cluster, and each run reads the data of the previous one.
 """
 
 from __future__ import annotations
@@ -22,22 +22,25 @@ from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFai
 _NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
 """Directories that nodes may write to, since they do not hold data."""
 _MAX_FILES_PER_PATH = 1000
+_SHARED = "shared with other nodes and later runs; use `node.data`"
 
 
 async def check_data_directory(fixture: Fixture) -> str:
     """Fail if a node writes outside its directory, going by its open files and the paths in its configuration.
 
-    Applies only to the `local` environment.
+    Applies only to the environments `local` and `sim`.
     """
     environment = fixture.environment
-    if environment.name != LocalEnvironment.name:
+    if environment.name != LocalEnvironment.name and not environment.is_simulated:
         raise NotApplicable("each node has its own disk")
+    if path := environment.find_outside_state():
+        raise StepFailed(f"a node writes to {path}, {_SHARED}")
     for node in environment.nodes:
         listeners = (await environment.observe(node)).get(PortUse).listeners
         open_files = [path for listener in listeners if listener.pid for path in _list_writable_files(listener.pid)]
         for path in [*open_files, *_find_files_written_since(fixture.began_s, _find_configured_paths(fixture, node))]:
             if not path.startswith((f"{environment.location(node).directory}/", *_NON_DATA_DIRECTORIES)):
-                raise StepFailed(f"{node} writes to {path}, shared with other nodes and later runs; use `node.data`")
+                raise StepFailed(f"{node} writes to {path}, {_SHARED}")
     return "nodes write only to their own directories"
 
 

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, TypeVar
 
 from splitbrain.harness.agent.measurement_types import Listener, PortUse
-from splitbrain.harness.environments.asyncio_helpers import run_in_thread
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.smoke_test.shared_cluster import Fixture, short_repr, without_version
+from splitbrain.harness.smoke_test.adapter_calls import PROGRAMMING_ERRORS, query_status, short_repr
+from splitbrain.harness.smoke_test.shared_cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.step_exceptions import StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
@@ -24,8 +24,6 @@ _CHILD_HINT = "start it as a child of `command`"
 _MIN_UPTIME_S = 3.0
 """How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
 _POLL_S = 0.2
-
-PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 
 
 async def check_start(fixture: Fixture) -> str:
@@ -108,23 +106,12 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
     environment, system = fixture.environment, fixture.system
     if type(system).ask_status is not System.ask_status:  # the system does not use the `status` method
         return (await fixture.cluster.statuses([node])).get(node)
-    nodes = [environment.location(name) for name in environment.nodes]
-    try:
-        answer = await run_in_thread(
-            "status", lambda: system.status(environment.location(node), nodes), system.status_timeout_s
-        )
-    except PROGRAMMING_ERRORS as error:
-        return f"`status` raised {type(error).__name__}: {error}{fixture.error_location(error)}"
-    except Exception:  # noqa: BLE001 - the node is not ready
-        return None
-    if answer is not None and not isinstance(answer, NodeStatus):
-        return f"`status` returned {short_repr(answer)}: return a NodeStatus, or None while the node is not ready"
-    return answer
+    return await environment.call_adapter(query_status, system, environment, node)
 
 
 async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> _Diagnosis | None:
     """Return a diagnosis if the node listens only on another address or port than the expected one."""
-    port_use = (await fixture.environment.observe(node)).get(PortUse)
+    port_use = await fixture.environment.find_port_use(node)
     if port_use.listeners or not port_use.elsewhere:
         return None
     location = fixture.environment.location(node)
@@ -206,7 +193,7 @@ async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[
 
 async def _find_listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
     """Return the processes that listen on the node's port."""
-    return (await fixture.environment.observe(node)).get(PortUse).listeners
+    return (await fixture.environment.find_port_use(node)).listeners
 
 
 async def check_pause(fixture: Fixture) -> str:
@@ -232,7 +219,8 @@ async def check_pause(fixture: Fixture) -> str:
         if writer is not None:
             await _check_write_while_paused(fixture, writer)
     finally:
-        await environment.on_all(nodes, environment.resume)
+        for node in nodes:  # not `on_all`: a simulation that is being aborted cannot wait for other tasks
+            await environment.resume(node)
         if writer is not None:
             writer.close()
     await _require_recovery(fixture, f"pausing {_join_names(nodes)}")
@@ -242,7 +230,7 @@ async def check_pause(fixture: Fixture) -> str:
 async def _open_writer(fixture: Fixture) -> Client:
     """Return a new client that has completed a read, and is therefore connected."""
     limit_s = fixture.test.operation_timeout_s
-    writer = fixture.system.open_client(fixture.environment, fixture.test.nodes[0], limit_s)
+    writer = fixture.create_client(fixture.test.nodes[0], limit_s)
     try:
         await writer.open()
         await writer.call("read", fixture.new_key())

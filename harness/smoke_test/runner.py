@@ -5,6 +5,7 @@ A step is skipped if a step that it depends on did not pass, so that only the ro
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.environments.sim_programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
@@ -104,10 +106,11 @@ class SmokeTest(Session):
         self.results: dict[str, Finding] = {}
         self.current_step = STEPS[0]
         self._on_result = on_result
+        self._began_s = time.time()
 
     async def _run_phases(self) -> None:
         """Run and record each step whose `calls` the workload makes, then close the clients."""
-        fixture = Fixture(self.test, self.environment, self.system, self._compete)
+        fixture = Fixture(self.test, self.environment, self.system, self._compete, self._began_s)
         called = {*WORKLOADS.find(self.test.workload).calls}
         try:
             for step in STEPS:
@@ -116,7 +119,8 @@ class SmokeTest(Session):
                     self.record(await self._run_step(step, fixture))
         finally:
             fixture.close()
-            await self.system.finish()
+            if not self.environment.is_simulated:  # simulated clients end with their process
+                await self.system.finish()
 
     def record(self, finding: Finding) -> None:
         """Store a step's result, and pass it to the `on_result` callback."""
@@ -173,12 +177,14 @@ def run_smoke_test(
 ) -> Sequence[Finding]:
     """Run the smoke test and return the result of each step. `on_result` is called with each as it completes.
 
-    Raises `EnvironmentFailure` if a machine fails. A `UsageError` or `BrokenClients` ends the test as a failure of the
-    current step.
+    Raises `EnvironmentFailure` if a machine fails, and `CannotSimulate`. Any other `UsageError`, or `BrokenClients`,
+    ends the test as a failure of the current step.
     """
     smoke_test = SmokeTest(test, environment, system, directory, on_result)
     try:
         environment.run(smoke_test.execute)
+    except CannotSimulate:
+        raise
     except (BrokenClients, UsageError) as error:
         smoke_test.record(Finding(smoke_test.current_step.name, Outcome.CHANGE, str(error)))
     except KeyboardInterrupt:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.smoke_test.adapter_calls import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.step_exceptions import StepFailed
-from splitbrain.harness.systems.base import System, format_error_location
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.timeouts import describe_setting
-from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult, is_timeout
+from splitbrain.harness.systems.user_client_wrapper import UnrecordableResult
 from splitbrain.harness.test import Test
 
 _CALL_MARGIN_S = 2.0
@@ -30,7 +31,12 @@ class Fixture:
     """
 
     def __init__(
-        self, test: Test, environment: Environment, system: System, compete: Callable[[], Awaitable[Sequence[Event]]]
+        self,
+        test: Test,
+        environment: Environment,
+        system: System,
+        compete: Callable[[], Awaitable[Sequence[Event]]],
+        began_s: float,
     ) -> None:
         self.test = test
         self.environment = environment
@@ -48,7 +54,7 @@ class Fixture:
         self._clients: dict[Node, Client] = {}
         origin = environment.origin
         self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
-        self.began_s = origin.wall_ns / 1e9 if origin else 0.0
+        self.began_s = began_s
         """The wall-clock time at which the smoke test began, for comparison with file modification times."""
 
     def new_key(self) -> int:
@@ -70,9 +76,13 @@ class Fixture:
     async def client(self, node: Node) -> Client:
         """Return the node's client, opening it on first use."""
         if node not in self._clients:
-            self._clients[node] = self.system.open_client(self.environment, node, self.call_timeout_s)
+            self._clients[node] = self.create_client(node, self.call_timeout_s)
             await self._clients[node].open()
         return self._clients[node]
+
+    def create_client(self, node: Node, timeout_s: float) -> Client:
+        """Return a new, unopened client, whose errors `describe_error` can explain."""
+        return self.environment.create_client(partial(DiagnosedClient, self.system), node, timeout_s)
 
     def close(self) -> None:
         """Close all open clients."""
@@ -86,20 +96,12 @@ class Fixture:
             return f"failed: {error}"
         if isinstance(error, UnrecordableResult):
             return f"{error}; return values exactly as they were written"
-        if is_timeout(error.__cause__):
+        if get_cause(error).is_timeout:
             hint = f"set timeouts on its connections, or raise {describe_setting('operation_timeout')}"
             return f"did not return within {limit_s or self.call_timeout_s:g} s; {hint}"
-        return f"raised {error}{self.error_location(error)}"
-
-    def error_location(self, error: BaseException) -> str:
-        """Return ` (file:line)` for the place in the user's code where a call failed; empty if there is none."""
-        return format_error_location(error.__cause__ or error, type(self.system))
+        return f"raised {error}{get_cause(error).location}"
 
 
 def without_version(answer: object) -> object:
     """Return the value of an answer that may have a version."""
     return answer.value if isinstance(answer, Versioned) else answer
-
-
-def short_repr(value: object) -> str:
-    return short(repr(value), 60)

@@ -7,6 +7,7 @@ import os
 import pickle
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -64,8 +65,8 @@ class AdapterProcess:
         result: T = await self.begin_call(method, self._environment, *arguments)
         return result
 
-    def create_client(self, node: Node, timeout_s: float) -> RemoteClient:
-        return RemoteClient(self, next(self._numbers), node, timeout_s)
+    def create_client(self, open_client: Callable[..., object], node: Node, timeout_s: float) -> RemoteClient:
+        return RemoteClient(self, next(self._numbers), partial(open_client, self._environment, node, timeout_s))
 
     def close_client(self, number: int) -> None:
         self.begin_call(AdapterSide.close_client, self._environment, number)
@@ -104,13 +105,13 @@ def _prepare_launch(host: Host, system: System) -> Launch:
 class RemoteClient:
     """Implements `systems.client.Client` with a client in the adapter's process."""
 
-    def __init__(self, process: AdapterProcess, number: int, node: Node, timeout_s: float) -> None:
-        self._process, self._number, self._node, self._timeout_s = process, number, node, timeout_s
+    def __init__(self, process: AdapterProcess, number: int, create: Callable[[], object]) -> None:
+        self._process, self._number, self._create = process, number, create
         self._is_created = False
 
     async def open(self) -> None:
         self._is_created = True
-        await self._process.call_own(AdapterSide.open_remote_client, self._number, self._node, self._timeout_s)
+        await self._process.call_own(AdapterSide.open_remote_client, self._number, self._create)
 
     async def call(self, operation: str, *arguments: object) -> object:
         if not self._is_created:

@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -100,8 +100,8 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     # -- clients and faults
 
-    async def open_remote_client(self, number: int, node: Node, timeout_s: float) -> None:
-        client = self._clients[number] = self.system.open_client(self, node, timeout_s)
+    async def open_remote_client(self, number: int, create: Callable[[], Client]) -> None:
+        client = self._clients[number] = create()
         await client.open()
 
     async def call_client(self, number: int, operation: str, arguments: Sequence[object]) -> object:

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurement_types import ProcessExit
+from splitbrain.harness.agent.measurement_types import Listener, PortUse, ProcessExit
 from splitbrain.harness.environments import adapter_commands
 from splitbrain.harness.environments.asyncio_runtime import boot_id
 from splitbrain.harness.environments.base import (
@@ -69,7 +69,7 @@ class ProgramEnvironment(SimulatedEnvironment):
     The adapter's process creates its own `system`: it finds the class by `system_name`, and passes it `keywords`.
     """
 
-    capabilities = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.PACKET_REPLAY}
+    capabilities = availability.CAPABILITIES
 
     def __init__(
         self,
@@ -150,7 +150,9 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._resources.callback(self._close_launcher, launcher)
         nodes_by_address = {address: name for name, address in addresses.items()}
         self._transport = self._recorder.create_transport(self.network, self._seed, nodes_by_address)
-        simulation = Simulation(self._seed, self._loop, self._transport, launcher, self.digest, self._opened_files, self._recorder)
+        simulation = Simulation(
+            self._seed, self._loop, self._transport, launcher, self.digest, self._opened_files, self._recorder
+        )
         hosts = [Host(directory.name, directory, simulation, self._handle_line) for directory in directories]
         for index, host in enumerate(hosts):
             self._resources.callback(host.close)
@@ -208,7 +210,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         return result
 
     def create_client(self, open_client: Callable[[Connections, Node, float], T], node: Node, timeout_s: float) -> Any:  # noqa: ANN401
-        return self._adapter.create_client(node, timeout_s)
+        return self._adapter.create_client(open_client, node, timeout_s)
 
     async def _call_own(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         return await self._adapter.call_own(method, *arguments)
@@ -306,6 +308,12 @@ class ProgramEnvironment(SimulatedEnvironment):
 
     async def observe(self, node: Node) -> NodeObservation:
         return self._add_network_evidence(node, self._nodes[node].observe())
+
+    async def find_port_use(self, node: Node) -> PortUse:
+        location, addresses = self.location(node), self._transport.list_listening_addresses(node)
+        if {(location.address, location.port), ("0.0.0.0", location.port)} & {*addresses}:
+            return PortUse((Listener(name="a simulated program"),))
+        return PortUse(elsewhere=tuple(f"{host}:{port}" for host, port in addresses))
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         return self._nodes[node].exits

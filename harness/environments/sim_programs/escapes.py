@@ -23,9 +23,13 @@ class EscapeError(Exception):
         super().__init__(f"{reason}{_format_place(stack)}")
 
 
+class CannotSimulate(UsageError):  # noqa: N818 - it reads as a sentence
+    """A run ends, because a node or a part of the adapter needs a real process."""
+
+
 def build_refusal(subject: str, reason: object) -> UsageError:
     """Return the error that ends a run in which a node or a part of the adapter cannot be simulated."""
-    return UsageError(f"--env sim: {subject} cannot be simulated: {short(str(reason), 400)}; use --env local")
+    return CannotSimulate(f"--env sim: {subject} cannot be simulated: {short(str(reason), 400)}; use --env local")
 
 
 def parse_traceback(text: str) -> Stack:

@@ -135,6 +135,9 @@ class Transport:
             self.close(owner, socket, is_reset=False)
         del self._ends[owner]
 
+    def list_listening_addresses(self, node: Node) -> list[Address]:
+        return [(bound.host, key[2]) for key, bound in self._bindings.items() if key[:2] == (node, SOCK_STREAM)]
+
     # -- packets
 
     def _route(self, source: Node, host: str) -> Node | None:

@@ -86,7 +86,7 @@ def test_a_mistake_is_named(mistake, words):
     [
         ([], "Missing argument 'SYSTEM'"),
         (["missing.py"], "--system missing.py: cannot be imported"),
-        ([str(ADAPTER), "--env", "sim"], "--env sim: a smoke test needs real nodes; use local or docker"),
+        (["raft", "--env", "sim"], "--env sim: the simulator does not run the command of raft; use local or docker"),
         ([str(ADAPTER), "--workload", "queue-of-mine"], "--workload queue-of-mine: must be one of"),
         ([str(ADAPTER), "--tuning", "mistake=many"], "--tuning mistake=many: mistaken has mistake="),
     ],
