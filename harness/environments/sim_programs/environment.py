@@ -195,7 +195,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         return {"python": ", ".join(self._python_versions), **find_library_versions(self._opened_files.paths)}
 
     def find_outside_state(self) -> str | None:
-        return self._opened_files.find_outside_state()
+        return self._opened_files.find_outside_state(node.host.directory for node in self._nodes.values())
 
     # -- the adapter
 

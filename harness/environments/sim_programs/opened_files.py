@@ -42,9 +42,11 @@ class OpenedFiles:
         if readers and writers and (others := [other for other in readers | writers if other != node]):
             raise EscapeError(f"it shares {path} with {others[0]}, instead of keeping it under node.directory")
 
-    def find_outside_state(self) -> str | None:
-        """Return a file outside the nodes' directories that a node both reads and writes, if there is one."""
-        return next((path for path, writers in self._writers.items() if writers and self._readers[path]), None)
+    def find_outside_state(self, directories: Iterable[Path]) -> str | None:
+        """Return a file outside the nodes' real directories that a node both reads and writes, if there is one."""
+        inside = tuple(f"{directory}/" for directory in directories)  # SQLite, for one, opens files by their real paths
+        shared = (path for path, writers in self._writers.items() if writers and self._readers[path])
+        return next((path for path in shared if not path.startswith(inside)), None)
 
 
 def find_library_versions(paths: Iterable[str]) -> dict[str, str]:
