@@ -19,7 +19,7 @@ from splitbrain.harness.escape import short
 MAX_DECODED_BYTES: Final = 1 << 16
 _MAX_LENGTH: Final = 240
 _MAX_WORDS_LENGTH: Final = 60
-_MAX_ITEMS, _MAX_DEPTH = 12, 6
+_MAX_ITEMS, _MAX_DEPTH, _MAX_HEX_BYTES = 12, 6, 8
 _LENGTH_SIZES: Final = (4, 8, 2)
 _HTTP: Final = r"(?s)((?:[A-Z]+ \S+ HTTP/1\.[01]|HTTP/1\.[01] \d{3})[^\r\n]*).*?\r\n\r\n(.*)"
 _PICKLE_START: Final = rb"\x80[\x02-\x05]"
@@ -78,7 +78,7 @@ def _format(value: object, depth: int) -> str:
     """Return a value like `repr` does, but without quotes, and with bytes decoded where that is possible."""
     if isinstance(value, bytes):  # a nested message may follow a byte that gives its type
         nested = depth > 0 and (_decode(value, depth - 1) or (value[1:2] == b"\x80" and _decode(value[1:], depth - 1)))
-        return nested or f"<{len(value):,} bytes>"
+        return nested or (f"0x{value.hex()}" if 0 < len(value) <= _MAX_HEX_BYTES else f"<{len(value):,} bytes>")
     if isinstance(value, _Instance):
         return f"{type(value).__name__}({_join(iter(value.parts), depth)})"
     if isinstance(value, dict):

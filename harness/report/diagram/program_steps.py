@@ -10,7 +10,7 @@ import re
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, compress
 
 from msgspec.structs import replace
 
@@ -85,7 +85,11 @@ def choose_steps(
     kept = []
     for step in steps:
         period, is_drawn_anyway = bisect_right(changes_ns, step.time_ns), step.message in chosen
-        effects = tuple(text for text in step.effects if lines.is_new(text, step.node, period) or is_drawn_anyway)
+        # A line about a status poll, as in an access log, is no news if only its time differs.
+        keys = map(_mask_numbers, step.effects) if step.message in polls else step.effects
+        effects = tuple(
+            compress(step.effects, [lines.is_new(key, step.node, period) or is_drawn_anyway for key in keys])
+        )
         kept.append(replace(step, effects=effects))
     chosen.update(step.message for step in kept if step.message and step.effects)
     drawn = {step for step in kept if step.effects or step.kind in ("start", "stop") or step.message in chosen}
