@@ -13,11 +13,11 @@ from splitbrain.harness.agent.command_runner import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from support.environment_setup import FOR_AGENTS, RealGround, run_on_cluster
+from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
 from support.gossip import Gossip
 from support.waiting import eventually
 
-pytestmark = pytest.mark.parametrize("ground", FOR_AGENTS[1:], indirect=True)
+pytestmark = pytest.mark.parametrize("ground", REAL_FOR_AGENTS, indirect=True)
 
 COUNT_SLEEPERS = "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -o 'sleep 60[1]' | wc -l"
 

@@ -241,6 +241,8 @@ def test_a_faulty_disk_affects_writes_until_it_is_repaired(play: Play, deed: str
     async def scenario(stage: Stage) -> None:
         environment = stage.environment
         stage.need(Capability.DISK)
+        if deed == "refused" and (obstacle := (await environment.find_obstacles()).get("disk:full")):
+            pytest.skip(obstacle)
         node = await stage.leader()
         other = next(peer for peer in NODES if peer != node)
         before = getattr((await environment.observe(node)).get(DiskCounts), deed)

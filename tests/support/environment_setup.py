@@ -17,14 +17,18 @@ from typing import TYPE_CHECKING, ClassVar
 import pytest
 
 from splitbrain.harness.environments.asyncio_helpers import run_program
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.base import Connection, Environment, Node
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim_programs.environment import ProgramEnvironment
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.raft import Raft
+from support import SUPPORT
 from support.leftovers import on_engine, pids_of, processes_naming, things_labelled
+from support.program_connections import ForwardedConnection
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -89,6 +93,40 @@ class SimGround(Ground):
 
     def left(self) -> list[str]:
         return []
+
+
+class _ReachableProgramEnvironment(ProgramEnvironment):
+    async def setup(self) -> None:
+        await super().setup()
+        await self.sync_baseline()  # as a run does before its first fault
+
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        return await ForwardedConnection.open(self, node, timeout_s)
+
+
+class ProgramGround(SimGround):
+    """The built-in Raft as an ordinary program, in the simulator."""
+
+    logs = ("node.log", "trace.jsonl", "output.jsonl")
+    adapter = str(SUPPORT / "programs" / "raft_as_program.py")
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        if reason := ProgramEnvironment.why_unavailable():
+            pytest.skip(reason)
+        directory.mkdir()
+        self.system = SYSTEMS.find(self.adapter)()
+
+    def make(self, system: System) -> Environment:
+        if type(system) not in (Raft, type(self.system)):
+            pytest.skip("the adapter's process would have to import the test")
+        self._environment = _ReachableProgramEnvironment(NODES, self.said.append, system, self.adapter, {}, 1, True)
+        return self._environment
+
+    def left(self) -> list[str]:
+        hosts = [node.host for node in self._environment._nodes.values()]
+        processes = [f"process {pid}" for host in hosts for pid in host.real_pids]
+        return [*processes, *(str(host.directory) for host in hosts if host.directory.exists())]
 
 
 class RealGround(Ground):
@@ -263,6 +301,7 @@ def _address(container: Container) -> str:
 
 GROUNDS: Mapping[str, type[Ground]] = {
     "sim": SimGround,
+    "sim-programs": ProgramGround,
     "local": LocalGround,
     "docker": DockerGround,
     "libfaketime": FaketimeGround,
@@ -270,10 +309,12 @@ GROUNDS: Mapping[str, type[Ground]] = {
 }
 _LOCAL = pytest.param("local", marks=pytest.mark.local)
 _SSH = pytest.param("ssh-namespaces", marks=[pytest.mark.local, pytest.mark.slow])
-EVERYWHERE = ["sim", _LOCAL, pytest.param("docker", marks=pytest.mark.docker), _SSH]
+_PROGRAMS = pytest.param("sim-programs", marks=pytest.mark.slow)
+EVERYWHERE = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=pytest.mark.docker), _SSH]
 """The environments as parameters of the fixture `ground`."""
-REAL = EVERYWHERE[1:]
-FOR_AGENTS = ["sim", _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, pytest.mark.slow]), _SSH]
+REAL = EVERYWHERE[2:]
+FOR_AGENTS = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, pytest.mark.slow]), _SSH]
 """The same for agents. They do the same everywhere, so `make test` leaves out those in containers."""
+REAL_FOR_AGENTS = FOR_AGENTS[2:]
 SSH_CONTAINERS = pytest.param("ssh-containers", marks=[pytest.mark.docker, pytest.mark.slow])
 """Machines with disks and accounts of their own, for what concerns those. Faults are the same in all containers."""

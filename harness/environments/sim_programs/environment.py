@@ -183,7 +183,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         """Copy the logs, and save the lines of `node.log` with their virtual times."""
         for name, node in self._nodes.items():
             try:
-                (directory / name).mkdir(exist_ok=True)
+                (directory / name).mkdir(parents=True, exist_ok=True)
                 for log in self._system.logs:
                     if (path := node.host.directory / log).is_file():
                         shutil.copyfile(path, directory / name / path.name)
