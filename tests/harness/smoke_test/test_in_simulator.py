@@ -1,0 +1,70 @@
+"""`splitbrain try --env sim` gives the same advice as on real nodes."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+
+import pytest
+
+from splitbrain.harness.cli import call
+from splitbrain.harness.environments.sim_programs import availability
+from support import SUPPORT
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(availability.why_unavailable()), reason="no simulator")]
+
+MISTAKES = [
+    ("typo", "`read` raised AttributeError: 'Client' object has no attribute 'lnk' (faulty_adapter.py:"),
+    ("loopback", "n1 listens on 127.0.0.1:7000, but clients need it on"),
+    ("typo-in-status", "`status` raised AttributeError: 'Mistaken' object has no attribute 'conection' (faulty_ad"),
+    ("close-raises", "`close` raised AttributeError: 'Client' object has no attribute 'lnk' (faulty_adapter.py:"),
+    ("blocking", "`read` is a coroutine that blocks its event loop"),
+    ("memory", "after n1 was killed and restarted, `read` returned None"),
+    ("typo-in-command", "`command` raised AttributeError: 'NodeLocation' object has no attribute 'dta'"),
+]
+
+
+@pytest.fixture
+def attempt(capsys, tmp_path, monkeypatch):
+    """Return a function that tries an adapter, and returns the exit code, the failed steps' sentences and stderr."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))  # for the logs that a failure leaves
+
+    def attempt(adapter, *options):
+        code = call(["try", str(adapter), "--env", "sim", "--nodes", "1", "--startup-timeout", "4", "--json", *options])
+        output = capsys.readouterr()
+        steps = json.loads(output.out)["steps"] if output.out else []
+        return code, [step["sentence"] for step in steps if step["outcome"] == "change"], output.err
+
+    return attempt
+
+
+def write_adapter(path, program):
+    command = f"    def command(self, node, nodes):\n        return [node.python, '-c', {program!r}]\n"
+    path.write_text(f"import splitbrain\nclass Adapter(splitbrain.System):\n{command}    def client(self, *_): ...\n")
+    return path
+
+
+def test_the_adapter_of_init_passes(attempt, capsys):
+    assert call(["init"]) == 0
+    capsys.readouterr()
+    assert attempt("kv_adapter.py") == (0, [], "")
+
+
+@pytest.mark.parametrize(("mistake", "words"), MISTAKES)
+def test_a_mistake_is_named(attempt, mistake, words):
+    code, failures, _ = attempt(SUPPORT / "faulty_adapter.py", "--tuning", f"mistake={mistake}")
+    assert code == 1
+    assert any(words in sentence for sentence in failures), failures
+
+
+def test_a_command_that_exits_fails_the_first_step(attempt, tmp_path):
+    code, (failure,), _ = attempt(write_adapter(tmp_path / "exits.py", "raise SystemExit('no such option')"))
+    assert code == 1
+    assert "no such option" in failure
+
+
+def test_a_program_that_cannot_be_simulated_is_refused(attempt, tmp_path):
+    code, failures, error = attempt(write_adapter(tmp_path / "spawns.py", "import subprocess; subprocess.run('true')"))
+    assert (code, failures, error.count("\n")) == (254, [], 1)
+    assert "n1 cannot be simulated" in error
