@@ -84,12 +84,11 @@ def choose_steps(
     )
     kept = []
     for step in steps:
-        period, is_drawn_anyway = bisect_right(changes_ns, step.time_ns), step.message in chosen
-        # A line about a status poll, as in an access log, is no news if only its time differs.
-        keys = map(_mask_numbers, step.effects) if step.message in polls else step.effects
-        effects = tuple(
-            compress(step.effects, [lines.is_new(key, step.node, period) or is_drawn_anyway for key in keys])
-        )
+        if step.message in polls:  # a line of an access log is no news if only its time differs
+            are_new = [lines.is_new(_mask_numbers(text), step.node) for text in step.effects]
+        else:
+            are_new = [lines.is_new(text, step.node, bisect_right(changes_ns, step.time_ns)) for text in step.effects]
+        effects = step.effects if step.message in chosen else tuple(compress(step.effects, are_new))
         kept.append(replace(step, effects=effects))
     chosen.update(step.message for step in kept if step.message and step.effects)
     drawn = {step for step in kept if step.effects or step.kind in ("start", "stop") or step.message in chosen}

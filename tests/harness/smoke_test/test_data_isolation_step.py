@@ -23,7 +23,9 @@ def check_node(name):
         return {PortUse: PortUse(())}
 
     location = NodeLocation(name, "10.0.0.1", 7000, f"/srv/run/{name}", "python")
-    environment = SimpleNamespace(name="local", nodes=[name], observe=observe, location=lambda node: location)
+    environment = SimpleNamespace(
+        name="local", find_outside_state=lambda: None, nodes=[name], observe=observe, location=lambda node: location
+    )
     fixture = SimpleNamespace(environment=environment, system=Roles(), began_s=0)
     return asyncio.run(data_isolation_step.check_data_directory(fixture))
 

@@ -113,7 +113,7 @@ def test_the_diagram_shows_what_happened_to_the_write_and_folds_the_rest(failure
     remaining = iter(rows)
     assert [text for text in story if not any(text in row for row in remaining)] == [], "\n".join(rows)
     assert sum("→ n2  TCP: heartbeat" in row for row in rows) <= 8, "of about 150"
-    assert sum('["status"]' in row for row in rows) <= 2
+    assert sum('["status"]' in row for row in rows) <= 4, "the first lines of each access log"
     assert any("x periodic message" in row for row in rows)
     (run / "diagram.json").write_bytes(msgspec.json.encode(diagram))
     sections = build_report(run).content.diagram
