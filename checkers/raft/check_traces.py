@@ -63,12 +63,13 @@ class InvariantResult(msgspec.Struct, frozen=True):
         return "\n".join([*rows, *([self.note] if self.note else [])])
 
 
-def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
+def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = False) -> InvariantResult:
     """Check Raft's invariants over the traces in `directory/<node>/`.
 
     The verdict is valid only if every node has a complete trace. Takes O(records) time; memory grows with the number of
     entries that are not covered by snapshots. A missing or damaged trace raises no error: the verdict is unknown,
-    unless a violation is found that the gaps cannot explain.
+    unless a violation is found that the gaps cannot explain. With `has_drift`, the nodes' times are not compared even
+    if their traces name the same clock.
     """
     files = {node: directory / node / TRACE for node in nodes}
     absent = [node for node, file in files.items() if file.is_symlink() or not file.is_file()]
@@ -82,7 +83,7 @@ def check_invariants(directory: Path, nodes: Sequence[str]) -> InvariantResult:
     problem = f"the trace of {' and of '.join(absent)} is missing" if absent else None
     records, note = 0, ""
     try:
-        clock, batches = traces.open()
+        clock, batches = traces.open(has_drift)
         note = "" if clock else NO_SHARED_CLOCK_NOTE
         rules = Rules(ClusterState(traces.nodes, absent, traces.ends_at if clock else None, report))
         for batch in batches:

@@ -84,7 +84,7 @@ class Traces:
         self._files = tuple(files.values())
         self._decoder = msgspec.json.Decoder(Record)
 
-    def open(self) -> tuple[str | None, Iterator[Batch]]:
+    def open(self, has_drift: bool = False) -> tuple[str | None, Iterator[Batch]]:
         """Return the clock that all nodes share, or None, and an iterator over all records. Both raise TraceError.
 
         Records are merged by time if there is a shared clock, and otherwise come node by node. Each node's records are
@@ -94,7 +94,7 @@ class Traces:
         first_batches = [next(stream) for stream in streams]
         clocks = {batch[0].clock for batch in first_batches}
         full_streams = [chain([first], stream) for first, stream in zip(first_batches, streams, strict=True)]
-        if len(clocks) == 1 and (clock := clocks.pop()) is not None:
+        if len(clocks) == 1 and (clock := clocks.pop()) is not None and not has_drift:
             return clock, _merge(full_streams)
         return None, chain.from_iterable(full_streams)
 

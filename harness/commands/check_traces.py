@@ -35,7 +35,8 @@ def check_traces(runs: Sequence[Path], terminal: Terminal) -> Verdict:
 
 def _check_run(run: Path) -> Check:
     """Check the invariants in one directory. Truncated traces yield unknown instead of valid."""
-    check, saved = check_raft_invariants(run, _list_nodes(run)), read_results(run)
+    saved = read_results(run)
+    check = check_raft_invariants(run, _list_nodes(run), saved.origin if saved else None)
     if check.verdict is Verdict.VALID and saved is not None and (problem := saved.find_truncated_file(run)) is not None:
         return Check(Verdict.UNKNOWN, f"Raft's invariants are not known to hold: {problem}")
     return check

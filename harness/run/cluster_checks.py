@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
@@ -33,10 +33,10 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
 
-def check_raft_invariants(traces: Path, nodes: Sequence[Node]) -> Check:
+def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:
     """Check Raft's invariants over the traces of the nodes. The verdict is unknown if the checker crashes."""
     try:
-        outcome = check_invariants(traces, nodes)
+        outcome = check_invariants(traces, nodes, has_drift=origin is not None and not origin.clock)
     except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
         return crashed_check(error)
     if not outcome.violations:

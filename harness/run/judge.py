@@ -97,9 +97,10 @@ def judge(
     cluster_checks = _check_cluster(test, findings, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
+    traces = findings.traces
     checks = {
         "linearizable": check_history(test, events, _list_main_phase_ends(test, findings), on_violation),
-        **({"invariants": check_raft_invariants(findings.traces, test.nodes)} if findings.traces is not None else {}),
+        **({"invariants": check_raft_invariants(traces, test.nodes, findings.origin)} if traces is not None else {}),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, findings, faults),
         "stats": check_stats(test, events, findings.blocking),

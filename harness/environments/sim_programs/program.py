@@ -20,6 +20,8 @@ from splitbrain.harness.environments.sim_programs.system_calls import CallHandle
 
 _MAX_LATENESS_NS: Final = 100_000
 """How long a process may take to notice an input or a timer. Whatever arrives meanwhile goes into the same step."""
+_MAX_CLOCK_LEAD_NS: Final = 100_000
+"""How far its clock may be ahead when its outputs leave. It is less than the latency of the network."""
 _MAX_START_NS: Final = 50_000_000
 _C_CLOCK_TICK_NS: Final = 1000
 _SOCKET_OUTPUTS: Final = frozenset({"bind", "unbind", "connect", "send", "datagram", "shutdown", "close"})
@@ -45,9 +47,10 @@ class Program:
         self._inputs: list[tuple[object, ...]] = []
         self._step_ns: int | None = None
         self._last_c_reading_ns = 0
-        self._is_in_sync = False
-        """Whether C code waits for a sync in the middle of a step. All threads stand still meanwhile."""
-        self._sync_answer: Callable[[], object] | None = None
+        self._is_suspended = False
+        """Whether a step is unfinished, for example because C code waits for a sync. All threads stand still."""
+        self._continuation: tuple[int, Callable[[], None]] | None = None
+        """When to go on with that step, and how, once that is known."""
         seed, is_real = self._random.getrandbits(62), launch.executable is not None
         handler = CallHandler(self, Random(seed), is_real)
         self._channel = self._simulation.launcher.start(
@@ -111,15 +114,22 @@ class Program:
         self._step_ns = None
         if not self.is_running or self.is_paused:
             return
-        if not self._is_in_sync:
+        if not self._is_suspended:
             inputs, self._inputs = self._inputs, []
             self._simulation.recorder.note_inputs(self.node, inputs)
             self._channel.send((*self._host.clock.read_ns(), inputs))
             self._finish_step()
-        elif (answer := self._sync_answer) is not None:
-            self._is_in_sync, self._sync_answer = False, None
-            answer()
-            self._finish_step()
+        elif self._continuation is not None:
+            due_ns, go_on = self._continuation
+            if time_ns < due_ns:
+                self._schedule_step(due_ns - time_ns)
+            else:
+                self._is_suspended, self._continuation = False, None
+                go_on()
+
+    def _continue_at(self, time_ns: int, go_on: Callable[[], None]) -> None:
+        self._is_suspended, self._continuation = True, (time_ns, go_on)
+        self._schedule_step(time_ns - self._loop.now_ns)
 
     def _finish_step(self, *timeout_s: float) -> None:
         try:
@@ -132,9 +142,17 @@ class Program:
         self._host.output.collect(self._loop.now_ns)
         if reply is SUSPENDED:
             return
-        timer_ns, wall_reads, monotonic_reads, outputs = reply
+        monotonic_ns, timer_ns, wall_reads, monotonic_reads, outputs = reply
         if wall_reads or monotonic_reads:
             self._host.clock.count_reads(wall_reads, monotonic_reads)
+        # Each reading has advanced its clock. Nobody may get a message before the time at which it was sent.
+        end_ns = self._host.clock.find_true_time_ns(monotonic_ns)
+        if end_ns - self._loop.now_ns <= _MAX_CLOCK_LEAD_NS:
+            self._apply_outputs(outputs, timer_ns)
+        else:
+            self._continue_at(end_ns, partial(self._apply_outputs, outputs, timer_ns))
+
+    def _apply_outputs(self, outputs: Sequence[tuple[Any, ...]], timer_ns: int | None) -> None:
         for output in outputs:
             self._apply_output(*output)
         if self._inputs:
@@ -194,12 +212,12 @@ class Program:
             mirror.before_synchronous_write(path)
 
     def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
-        def finish(error: int) -> None:
-            self._sync_answer = partial(answer, error)
-            self._schedule_step(0)
+        def go_on(error: int) -> None:
+            answer(error)
+            self._finish_step()
 
-        self._is_in_sync = True
-        self._sync(path, finish)
+        self._is_suspended = True
+        self._sync(path, lambda error: self._continue_at(self._loop.now_ns, partial(go_on, error)))
         return True
 
     def _sync(self, path: str | None, answer: Callable[[int], object]) -> None:

@@ -162,10 +162,10 @@ class _RecordedTransport(Transport):
         super().__init__(loop, network, seed, nodes)
         self._recorder = recorder
 
-    def _send_packet(self, link: Pair, arrive: Callable[[Any], Any], packet: object) -> None:
+    def _send_packet(self, link: Pair, arrive: Callable[[Any], Any], packet: object, after_ns: int = 0) -> int:
         if isinstance(packet, bytes):
             packet = self._recorder.note_send(link, frozenset(link), "UDP", packet, is_reliable=False)
-        super()._send_packet(link, arrive, packet)
+        return super()._send_packet(link, arrive, packet, after_ns)
 
     def _send(self, end: _End, kind: _Kind, data: bytes = b"") -> None:
         is_noticed = kind != "reset" or (end.peer is not None and end.peer.owner is not None)

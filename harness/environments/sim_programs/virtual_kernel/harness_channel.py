@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
 from functools import partial
 from typing import Any, NoReturn
 
@@ -14,6 +15,8 @@ _write, _read = partial(os.write, CHANNEL_FD), partial(os.read, CHANNEL_FD)
 exit_for_real, get_real_pid = os._exit, os.getpid
 
 outputs: list[tuple[Any, ...]] = []
+get_monotonic_ns: Callable[[], int] = int
+"""The scheduler replaces it."""
 real_pid = 0
 """The process that the harness runs steps in. It is 0 in the fork server."""
 is_forked_child = False
@@ -69,5 +72,5 @@ def refuse(reason: str, stack: list[tuple[str, int]] | None = None) -> NoReturn:
 
 
 def _end_with(*output: object) -> NoReturn:
-    send((None, 0, 0, [*outputs, output]))
+    send((get_monotonic_ns(), None, 0, 0, [*outputs, output]))
     exit_for_real(0)

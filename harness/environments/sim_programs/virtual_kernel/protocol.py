@@ -1,8 +1,8 @@
 """What the harness and a simulated process agree on: the time, descriptor numbers, and how messages are framed.
 
 In each step, the harness sends `(monotonic_ns, wall_offset_ns, inputs)`. The process runs until all of its threads are
-blocked, and replies `(next_timer_ns, wall_reads, monotonic_reads, outputs)`. An input or an output is a tuple that
-begins with its kind.
+blocked, and replies `(monotonic_ns, next_timer_ns, wall_reads, monotonic_reads, outputs)`. An input or an output is a
+tuple that begins with its kind.
 """
 
 from __future__ import annotations

@@ -159,6 +159,7 @@ def run_steps(main: Callable[[], object], seed: int, greenlet_module: Any) -> No
     """Start the main thread, and take a step whenever the harness asks for one."""
     global _hub, _random, _greenlet_module
     _hub, _random, _greenlet_module = greenlet_module.getcurrent(), Random(seed).random, greenlet_module
+    channel.get_monotonic_ns = lambda: now_ns
     spawn(main, main_thread)
     # Collections at fixed steps, unlike those of CPython, do not depend on how much a program allocates or prints.
     gc.set_threshold(0)
@@ -214,6 +215,6 @@ def _end_step() -> None:
         channel.refuse("C code starts another process")
     while _timers and _timers[0][2].wait_number != _timers[0][1]:
         heappop(_timers)
-    channel.send((_timers[0][0] if _timers else None, *clock_reads, channel.outputs))
+    channel.send((now_ns, _timers[0][0] if _timers else None, *clock_reads, channel.outputs))
     channel.outputs.clear()
     clock_reads[:] = 0, 0

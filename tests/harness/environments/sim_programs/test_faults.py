@@ -108,6 +108,16 @@ for _ in range(3):
     assert run.result == (None, 100 * 10**9)  # a clock that nobody has read is no evidence
 
 
+def test_no_message_arrives_before_it_was_sent(tmp_path):
+    source = """
+import socket, time
+(sock := socket.socket(type=socket.SOCK_DGRAM)).bind(("", 1))
+if socket.gethostname() == "n1": print(int(sock.recv(99)) < time.time_ns())
+else: time.sleep(1); sock.sendto(b"%d" % max(time.time_ns() for _ in range(900)), ("n1", 1))
+"""
+    assert Simulated(tmp_path, source, nodes=2).lines() == ["True"]
+
+
 def test_exits_are_recorded_with_their_signal_and_last_line(tmp_path):
     (crash,) = Simulated(tmp_path, "import ctypes\nprint('last')\nctypes.string_at(0)").exits["n1"]
     (error,) = Simulated(tmp_path, "raise KeyError(1)").exits["n1"]
@@ -142,6 +152,17 @@ def test_raft_as_a_program_survives_every_fault_with_evidence():
     assert results.verdict == "valid", results.reason
     assert {row.fault for row in results.faults if row.proved} >= {"partition", "packets", "kill", "clock", "disk"}
     assert {"disk:full", "disk:corrupt", "memory"} <= results.skipped.keys()
+
+
+def test_the_traces_of_nodes_whose_clocks_have_drifted_raise_no_false_alarm(tmp_path):
+    (tmp_path / "traced.py").write_text(
+        "from support.programs import raft_as_program\n"
+        "class Traced(raft_as_program.RaftAsProgram): has_raft_traces = True"
+    )
+    options = {"seed": 1, "system": str(tmp_path / "traced.py"), "nodes": 3, "time_limit": 3, "interval": 1, "rate": 20}
+    invariants = simulate(nemesis="clock:leader:rate=0.5", **options).results.checks["invariants"]
+    assert invariants.verdict == "valid"
+    assert "share no clock" in invariants.detail
 
 
 CUSTOM = f"""
