@@ -42,7 +42,10 @@ PURE = [
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
-    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("smaller_variants", "random_candidates", "search")),
+    *(
+        ROOT / "harness" / "shrink" / f"{name}.py"
+        for name in ("smaller_variants", "random_candidates", "search", "program_search")
+    ),
     *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "suspects", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cell_and_job_types", "row")),

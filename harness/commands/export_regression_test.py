@@ -50,7 +50,7 @@ def export_command(
     ] = False,
     system: Annotated[
         str | None,
-        Flag(help="With --live: the custom adapter, if any. For safety, code named in the artefact is not run."),
+        Flag(help="The custom adapter, if the test starts it. For safety, code named in the artefact is not run."),
     ] = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
@@ -62,18 +62,18 @@ def export_command(
     """
     artefact, hints = read_artefact(path), []
     recorded = validate_test(artefact.definition)
-    if live and recorded.environment != SimEnvironment.name:
+    if recorded.environment == SimEnvironment.name:
+        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
+        text = render_simulated_test(artefact, pytest.parent)
+    elif live:
         confirmed = with_sensitive_settings(
             with_hosts(with_code(recorded, system, workload), None, hosts), None, settings
         )
         text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, pytest.parent)
     else:
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, recorded.system, workload))
-        if recorded.environment == SimEnvironment.name:
-            text = render_simulated_test(artefact)
-        else:
-            text = _render_history_test(artefact, path if path.is_dir() else path.parent)
-            hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
+        text = _render_history_test(artefact, path if path.is_dir() else path.parent)
+        hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
     Terminal().lines([*hints, write_test(pytest, text)])
 
 

@@ -1,8 +1,7 @@
-"""The part of `splitbrain shrink` that reduces a run of the built-in Raft in the simulator."""
+"""The part of `splitbrain shrink` that reduces a run in the simulator."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -23,9 +22,10 @@ from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.failure_timeline import find_earlier_violations, timeline
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original_as_simulated_test import Original
+from splitbrain.harness.shrink.program_search import ProgramSearch
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.summary import SUMMARY, Summary
-from splitbrain.harness.shrink.worker_pool import WorkerPool
+from splitbrain.harness.shrink.worker_pool import WorkerPool, measure_cpu_s
 from splitbrain.harness.store import DIAGRAM, PAGE, RunDirectory, replace_file, save
 from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results
 from splitbrain.harness.test import Test
@@ -34,15 +34,19 @@ from splitbrain.harness.test import Test
 def run_search(original: Original, budget_s: float, jobs: int, terminal: Terminal) -> tuple[Summary, Test | None]:
     """Search for a smaller failing test, showing progress. Return the summary and the smallest test, if any.
 
-    Ctrl-C ends the search, and the result so far is returned.
+    Ctrl-C ends the search, and the result so far is returned. Raises `UsageError` if a program cannot be simulated.
     """
-    with WorkerPool(jobs) as simulators, terminal.status(f"shrinking {original.target.signature}") as show:
+    has_programs = original.test.simulates_programs
+    with (
+        WorkerPool(jobs, has_programs) as simulators,
+        terminal.status(f"shrinking {original.target.signature}") as show,
+    ):
 
         def report(search: Search) -> None:
             state = original.size.format_change(search.best.size) if search.best else "reproducing it in the simulator"
             show(f"{simulators.cpu_s:.0f} of {budget_s:g} s: {state}")
 
-        search = Search(original, simulators, budget_s, report)
+        search = (ProgramSearch if has_programs else Search)(original, simulators, budget_s, report)
         with suppress(KeyboardInterrupt):
             search.run()
     return search.summary(), search.best.test if search.best else None
@@ -54,10 +58,14 @@ def save_shrunk_run(summary: Summary, test: Test, target: Target, run: RunDirect
     The summary, the timeline and the diagram are saved with the run. Raises `EnvironmentFailure` if the failure does
     not recur.
     """
-    began_s = time.process_time()
+    began_s = measure_cpu_s(test.simulates_programs)
     results = run_test(test, run, terminal.say)
     if (signature := target.find_in(results)) is None:
-        raise EnvironmentFailure(f"{run.path}: the shrunk run did not fail as before: {results.reason}")
+        cause = ", so the programs are unrepeatable" if test.simulates_programs else ""
+        raise EnvironmentFailure(f"{run.path}: the shrunk run did not fail as before{cause}: {results.reason}")
+    if results.is_repeatable is False:
+        note = "the shrunk run is unrepeatable, so its replay and its exported test may pass"
+        summary = replace(summary, minimal=False, notes=[*summary.notes, note])
     _save_diagram(test, run.path, results.digest, signature, terminal)
     saved = load_results(run.path).with_failure_first(signature)
     summary = replace(
@@ -65,7 +73,7 @@ def save_shrunk_run(summary: Summary, test: Test, target: Target, run: RunDirect
         signature=signature,
         reason=saved.checks[signature.checker].reason,
         notes=[*summary.notes, *_suggest_earlier_checks(saved, signature.checker, run.path)],
-        cpu_s=round(summary.cpu_s + time.process_time() - began_s, 2),
+        cpu_s=round(summary.cpu_s + measure_cpu_s(test.simulates_programs) - began_s, 2),
         seed=test.seed,
         digest=results.digest,
         run=str(run.path),

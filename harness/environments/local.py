@@ -129,7 +129,7 @@ class LocalEnvironment(AgentEnvironment):
         else:
             root = self._directory.resolve()
         directories = [root / node for node in self.nodes]
-        # The built-in Raft, the only system that can be simulated, never switches.
+        # The built-in Raft never switches.
         may_switch_user = user_namespace.has_other_users() and not self._system.supports_simulation
         try:
             for directory in directories:

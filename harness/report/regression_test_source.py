@@ -99,19 +99,18 @@ def {name}():
 '''
 
 
-def render_simulated_test(artefact: Artefact) -> str:
-    """Return a test that repeats the run from its seed, and fails as long as the run does."""
-    options = _format_marker_arguments(artefact.definition)
+def render_simulated_test(artefact: Artefact, directory: Path) -> str:
+    """Return a test for that directory, which repeats the run from its seed and fails as long as the run does."""
+    options = _format_marker_arguments(artefact.definition, directory)
     return _SIMULATED_TEMPLATE.format(
         title=_format_title(artefact), name=_format_test_name(artefact.definition), options=options
     )
 
 
 def render_live_test(test: Test, failure: Signature | None, directory: Path) -> str:
-    """Return a test that runs `test` on real nodes. It names files of custom code relative to its `directory`."""
+    """Return a test for that directory, which runs `test` on real nodes."""
     title = docstring(f"{failure or 'a run that passed'}: {test.name}, recorded by splitbrain {test.version}.")
-    code = {name: _make_relative(getattr(test, name), directory) for name in ("system", "workload")}
-    options = _format_marker_arguments(msgspec.structs.replace(test, **code))
+    options = _format_marker_arguments(test, directory)
     return _LIVE_TEMPLATE.format(title=title, name=_format_test_name(test), options=options)
 
 
@@ -160,8 +159,13 @@ def render_transactions_test(artefact: Artefact, history: History, isolation: Is
     )
 
 
-def _format_marker_arguments(test: Test) -> str:
-    """Return the arguments of the pytest marker for a test, as Python. A schedule or a scenario replaces `nemesis`."""
+def _format_marker_arguments(test: Test, directory: Path) -> str:
+    """Return the arguments of the pytest marker for a test, as Python. A schedule or a scenario replaces `nemesis`.
+
+    Files of custom code are named relative to the test's `directory`.
+    """
+    code = {name: _make_relative(getattr(test, name), directory) for name in ("system", "workload")}
+    test = msgspec.structs.replace(test, **code)
     options = {name: value for name, value in test.options().items() if not is_omitted(name, value)}
     options["seeds"] = [test.seed]
     if test.schedule is not None:

@@ -132,10 +132,9 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     ]
     if results.verdict == Verdict.INVALID:
         lines.append(f"to replay      {replay_command(str(run), test)}")
-        if test.operations is None and (can_simulate(test.system) or (test.hosts is None and not test.scenario)):
-            flags = (
-                user_code_flags(test.system, test.workload) if can_simulate(test.system) else list_confirmations(test)
-            )
+        uses_simulator = test.environment == "sim" or can_simulate(test.system)
+        if test.operations is None and (uses_simulator or (test.hosts is None and not test.scenario)):
+            flags = user_code_flags(test.system, test.workload) if uses_simulator else list_confirmations(test)
             lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")
     lines += render_error_lines(run / HISTORY)
     if results.verdict != Verdict.VALID:

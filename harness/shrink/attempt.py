@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import tempfile
-import time
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.generator.scheduled import ScheduledOperation
 from splitbrain.harness.run import failure_timeline
@@ -19,6 +19,7 @@ from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.run.replay_outcomes import find_recurrence
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.shrink.worker_pool import RefusedError, measure_cpu_s
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.test import Test, validate_test
@@ -58,23 +59,28 @@ class Failure(msgspec.Struct, frozen=True):
 
     @property
     def rank(self) -> tuple[float, ...]:
-        """The cost that shrinking minimizes. A fault or a node weighs as much as several operations."""
+        """The cost that shrinking minimizes. A fault or a node weighs as much as several operations.
+
+        A search of programs rarely gets to remove all needless operations, so there the number of faults comes first.
+        """
         size = self.size
         weight = (6 * size.faults + 4 * size.nodes + (size.operations or 0)) * (3 if self.caveat else 1)
         text = msgspec.json.encode(replace(self.explicit_test, seed=0))
         kinds = len({op.f for op in self.explicit_test.operations or ()})
-        return weight, self.test != self.explicit_test, size.clients, size.seconds, kinds, len(text.replace(b"0", b""))
+        details = self.test != self.explicit_test, size.clients, size.seconds, kinds, len(text.replace(b"0", b""))
+        return size.faults if self.test.simulates_programs else 0, weight, *details
 
 
 def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | None:
     """Simulate the test, and return the failure if it reproduces the target.
 
     With `hurry`, the recovery limit is short, so a failure late in the recovery is missed. If the target recurs but the
-    cluster has not recovered, the test is run again with the full limit.
+    cluster has not recovered, the test is run again with the full limit. Raises `RefusedError` if a program cannot be
+    simulated.
     """
-    quick_test = replace(test, recovery_limit_s=_SHORT_RECOVERY_S) if hurry else test
+    quick_test, has_programs = _shorten_recovery(test) if hurry else test, test.simulates_programs
     issued: list[ScheduledOperation] = []
-    began_s = time.process_time()
+    began_s = measure_cpu_s(has_programs)
     with tempfile.TemporaryDirectory() as scratch:
         run = Path(scratch)
         results = _simulate(validate_test(quick_test, runs_own_code=True), run, issued)
@@ -82,11 +88,21 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | N
             return None
         if hurry and results.checks["recovery"].verdict is not Verdict.VALID:
             return try_candidate(target, test, hurry=False)
-        explicit_test = smaller_variants.make_explicit(test, read_artefact(run).schedule, issued)
+        # Programs see the status requests that choose a target, so resolving the targets would change their run.
+        windows = test.schedule if has_programs and test.schedule is not None else read_artefact(run).schedule
+        explicit_test = smaller_variants.make_explicit(test, windows, issued)
         at_ns, leader = violation_ns(run, target), failure_timeline.first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
-    return Failure(test, explicit_test, size, at_ns, leader, _find_caveat(test, results), time.process_time() - began_s)
+    caveat = _find_caveat(test, results)
+    return Failure(test, explicit_test, size, at_ns, leader, caveat, measure_cpu_s(has_programs) - began_s)
+
+
+def _shorten_recovery(test: Test) -> Test:
+    """Return the test with a short recovery limit. Programs keep their time to start, which defaults to that limit."""
+    if not test.simulates_programs:
+        return replace(test, recovery_limit_s=_SHORT_RECOVERY_S)
+    return test.with_timeouts(test.timeouts._replace(recovery_timeout=min(test.recovery_limit_s, _SHORT_RECOVERY_S)))
 
 
 def violation_ns(run: Path, target: Target) -> int | None:
@@ -118,4 +134,9 @@ def _find_caveat(test: Test, results: Results) -> str | None:
 
 def _simulate(test: Test, scratch: Path, issued: list[ScheduledOperation] | None = None) -> Results:
     """Run the test with `scratch` as its directory, and return its results. Its operations are appended to `issued`."""
-    return run_test(test, RunDirectory(scratch, scratch), issued=issued)
+    try:
+        return run_test(test, RunDirectory(scratch, scratch), issued=issued, repeats_failure=False)
+    except UsageError as error:
+        if test.simulates_programs:
+            raise RefusedError(str(error)) from error
+        raise

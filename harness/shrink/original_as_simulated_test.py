@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import NODES, ON
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.run.build_replay_test import build_replay_test
+from splitbrain.harness.run.choose_environment import require_possible
 from splitbrain.harness.run.refuse_untrusted_options import with_code
 from splitbrain.harness.run.replay_artefact import Artefact
+from splitbrain.harness.run.simulated_faults import list_simulated_kinds
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.summary import Size
-from splitbrain.harness.systems.timeouts import Timeouts
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test, fix_tuning, node_names, validate_test, with_schedule
 from splitbrain.harness.workloads.rate_and_worker_groups import MIN_WRITERS
 
@@ -36,21 +41,23 @@ class Original(msgspec.Struct, frozen=True):
     test: Test
     at_ns: int | None
     repeats: tuple[Test, ...]
+    is_unrepeatable: bool = False
 
 
-def to_original(failure: RecordedFailure, workload: str | None = None) -> Original:
-    """Convert a failure of the built-in Raft. `workload` names the user's custom workload. Raises `UsageError`.
+def to_original(failure: RecordedFailure, system: str | None = None, workload: str | None = None) -> Original:
+    """Convert a failure. `system` and `workload` name the user's own code. Raises `UsageError`.
 
     Faults of real nodes and of scenarios get new targets, and those that cannot be simulated are dropped.
     """
     artefact, target = failure.artefact, failure.target
-    recorded = validate_test(with_code(artefact.definition, workload=workload), runs_own_code=True)
-    validate_test(with_schedule(recorded, artefact.schedule))
+    recorded = validate_test(with_code(artefact.definition, system, workload), runs_own_code=True)
+    validate_test(with_schedule(recorded, artefact.schedule), runs_own_code=True)
     test = _to_simulated_test(replace(artefact, definition=recorded))
+    require_possible(test)
     at_ns, size = violation_ns(failure.run, target) if failure.run else None, failure.size
     if recorded.environment != SimEnvironment.name or recorded.scenario:
-        windows = smaller_variants.clear_targets(map(_drop_log_trigger, filter(_can_be_simulated, artefact.schedule)))
-        return Original(target, size, smaller_variants.with_faults(test, windows), at_ns, ())
+        windows = smaller_variants.clear_targets(_adapt_faults(test, artefact.schedule))
+        return Original(target, size, smaller_variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)
     prefix = []
     if (
         at_ns is not None
@@ -63,7 +70,9 @@ def to_original(failure: RecordedFailure, workload: str | None = None) -> Origin
             )
         ]
     scheduled = test if test.schedule is not None else with_schedule(test, artefact.schedule)
-    return Original(target, size, scheduled, at_ns, (*prefix, scheduled, test))
+    # A schedule changes the run of programs, so trying all of it would rarely be worth its cost.
+    repeats = (*prefix, test) if test.simulates_programs else (*prefix, scheduled, test)
+    return Original(target, size, scheduled, at_ns, repeats, failure.is_unrepeatable)
 
 
 def _to_simulated_test(artefact: Artefact) -> Test:
@@ -80,16 +89,25 @@ def _to_simulated_test(artefact: Artefact) -> Test:
     defaults = {
         field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIELDS_RESET_TO_DEFAULT
     }
-    test = test.with_timeouts(Timeouts(**test.timeout_options))
+    test = test.with_timeouts(read_timeouts(SYSTEMS.find(test.system), test.timeout_options))
     return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
 
 
-def _can_be_simulated(window: FaultWindow) -> bool:
-    return fault_type(window.fault).capabilities()[str(window.asked.get("kind", ""))] in SimEnvironment.capabilities
+def _adapt_faults(test: Test, schedule: Schedule) -> list[FaultWindow]:
+    """Return the faults that the simulator can inject, without the nodes that a scenario has named."""
+    kinds = list_simulated_kinds(test, dict.fromkeys(window.fault for window in schedule))
+    windows = [window for window in schedule if (window.fault, str(window.asked.get("kind", ""))) in kinds]
+    if test.simulates_programs:
+        return [replace(window, asked=_omit(window.asked, NODES)) for window in windows]
+    return list(map(_drop_log_trigger, windows))
+
+
+def _omit(asked: Mapping[str, object], *keys: str) -> dict[str, object]:
+    return {key: value for key, value in asked.items() if key not in keys}
 
 
 def _drop_log_trigger(window: FaultWindow) -> FaultWindow:
-    """Return the fault at its recorded time. Simulated nodes write no logs, so a random node replaces the source."""
-    asked = {key: value for key, value in window.asked.items() if key not in (ON, NODES)}
+    """Return the fault at its recorded time. The simulated Raft writes no logs, so any node replaces the source."""
+    asked = _omit(window.asked, ON, NODES)
     fault = fault_type(window.fault)
     return replace(window, asked={**asked, str(fault.aim()): "one"} if fault.find_target(asked) == SOURCE else asked)

@@ -11,11 +11,12 @@ from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.trace_triggered import COMMON_EVENT
-from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+from splitbrain.harness.nemesis.targets import LEADER, LEADER_OPTIONS
 from splitbrain.harness.shrink.smaller_variants import MS, clear_targets, is_closing, limit_ns, with_faults
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test, node_names
 
 MIN_NODES = 3
@@ -27,6 +28,8 @@ _SIMPLE_CANDIDATES = 20
 
 _LOW_THRESHOLDS = {"snapshot-entries": (2, 4), "segment-bytes": (200, 400)}
 """Settings with which a few operations trigger behaviour that otherwise takes hundreds."""
+
+_MAX_PROGRAM_RATE = 100.0
 
 
 def generate_candidate(test: Test, at_ns: int | None, number: int, random: Random) -> Test:
@@ -58,6 +61,69 @@ def generate_candidate(test: Test, at_ns: int | None, number: int, random: Rando
     return with_faults(small, clear_targets([*windows, *lasting]))
 
 
+def generate_program_candidate(test: Test, at_ns: int | None, number: int, random: Random) -> Test:
+    """Return candidate `number` for simulated programs. The first has no fault, and most others have one.
+
+    Nothing is known about a program's timeouts and thresholds, so its settings and clients stay as recorded.
+    """
+    at_ns = limit_ns(test) if at_ns is None else min(at_ns, limit_ns(test))
+    transient = [fault for fault in test.schedule or () if not fault.lasting and fault.begin_ns <= at_ns]
+    is_simple = number < _SIMPLE_CANDIDATES or random.random() < 0.75
+    if number == 0 or not transient:
+        windows, end_ns = [], min((1 + number) * 1000 * MS, limit_ns(test))
+    elif is_simple:
+        window = _move_to_start(_choose_suspect(transient, at_ns, number - 1, random), limit_ns(test), random)
+        has_leader = SYSTEMS.find(test.system).has_leader
+        windows = [_aim_at_leader(window) if has_leader and random.random() < 0.7 else window]
+        end_ns = (window.end_ns or 0) + random.choice((700, 1000, 1500)) * MS
+    else:
+        windows, end_ns = _excerpt_faults(transient, at_ns, random)
+    small = replace(
+        test,
+        seed=random.randrange(1, 100_000),
+        nodes=node_names(MIN_NODES) if len(test.nodes) > MIN_NODES and number % 4 else test.nodes,
+        operations=None,
+        time_limit_s=end_ns / 1e9,
+        rate=min(test.rate, random.choice((0.3, 1)) * _MAX_PROGRAM_RATE) if is_simple else test.rate,
+    )
+    lasting = [fault for fault in test.schedule or () if fault.lasting and number]
+    return with_faults(small, clear_targets([*windows, *lasting]))
+
+
+def _choose_suspect(recorded: Sequence[FaultWindow], at_ns: int, turn: int, random: Random) -> FaultWindow:
+    """Return a recorded fault, preferring those that end close to the violation and that stop nodes or cut links.
+
+    There are too few attempts to leave everything to chance, so each type of fault first gets one turn.
+    """
+
+    def weigh(fault: FaultWindow) -> float:
+        return (4 if _stops_nodes(fault) else 1) / (1 + max(at_ns - (fault.end_ns or at_ns), 0) / 1e9)
+
+    ranked = sorted(recorded, key=weigh, reverse=True)
+    if turn < len(names := list(dict.fromkeys(fault.fault for fault in ranked))):
+        return next(fault for fault in ranked if fault.fault == names[turn])
+    return random.choices(ranked, list(map(weigh, ranked)))[0]
+
+
+def _move_to_start(window: FaultWindow, recorded_limit_ns: int, random: Random) -> FaultWindow:
+    """Return the fault at a time soon after the start, for as long as recorded, or for a short or a long time.
+
+    Alone, a fault may have to outlast a timeout that overlapping faults outlasted together.
+    """
+    recorded_ns = max((window.end_ns or recorded_limit_ns) - window.begin_ns, MS)
+    lengths_ns = recorded_ns, random.randint(600, 3000) * MS, random.randint(3000, 5000) * MS
+    begin_ns = random.randint(300, 1200) * MS
+    return replace(window, begin_ns=begin_ns, end_ns=begin_ns + random.choices(lengths_ns, (3, 2, 5))[0])
+
+
+def _aim_at_leader(window: FaultWindow) -> FaultWindow:
+    """Return the fault with the leader as its target, unless it hits all nodes. A random target may have been that."""
+    fault = fault_type(window.fault)
+    aim = fault.aim() or ""
+    may_aim = LEADER in fault.choices.get(aim, ()) and fault.find_target(window.asked) != "all"
+    return replace(window, asked={**window.asked, aim: LEADER}) if may_aim else window
+
+
 def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) -> Iterator[FaultWindow]:
     """Yield `count` random recorded faults at new times, preferring late faults and those that depose a leader.
 
@@ -69,7 +135,7 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
     sampled = random.choices(recorded, weights, k=count)
     if random.random() < 1 / 3:
         sampled = sampled[:1] * count
-    if FAULTS[sampled[0].fault].is_triggered:  # no rare trigger event can occur before the first fault
+    if fault_type(sampled[0].fault).is_triggered:  # no rare trigger event can occur before the first fault
         sampled[0] = replace(sampled[0], asked={**sampled[0].asked, "record": COMMON_EVENT})
     begin_ns, free_ns = _FIRST_FAULT_NS, dict[str, int]()
     for window in sampled:
@@ -82,8 +148,11 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
 
 def _deposes_leader(window: FaultWindow) -> bool:
     """Return whether the fault is aimed at a leader, and partitions it or controls its process."""
-    stops = window.fault == "partition" or FAULTS[window.fault].holds_nodes
-    return stops and not LEADER_OPTIONS.isdisjoint(window.asked.values())
+    return _stops_nodes(window) and not LEADER_OPTIONS.isdisjoint(window.asked.values())
+
+
+def _stops_nodes(window: FaultWindow) -> bool:
+    return window.fault == "partition" or fault_type(window.fault).holds_nodes
 
 
 def _excerpt_faults(recorded: Sequence[FaultWindow], at_ns: int, random: Random) -> tuple[list[FaultWindow], int]:

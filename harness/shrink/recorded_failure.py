@@ -21,6 +21,7 @@ class RecordedFailure(msgspec.Struct, frozen=True):
     run: Path | None
     target: Target
     size: Size
+    is_unrepeatable: bool = False
 
 
 def find_run(path: Path, artefact: Artefact) -> tuple[Path, SavedResults] | None:
@@ -54,4 +55,4 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
     test = artefact.definition
     operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
-    return RecordedFailure(artefact, run, target, size)
+    return RecordedFailure(artefact, run, target, size, results is not None and results.is_repeatable is False)

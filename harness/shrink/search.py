@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Failure, first_leader, try_candidate
 from splitbrain.harness.shrink.original_as_simulated_test import Original
@@ -70,6 +70,13 @@ class Search:
 
     def run(self) -> None:
         """Search until the failure is small enough or the budget is used up, then remove unnecessary faults."""
+        self._explore()
+        is_done = self._pool.cpu_s < self._search_s
+        self._make_minimal()
+        self._ended = "done" if is_done else "budget"
+
+    def _explore(self) -> None:
+        """Find failures and reduce them in rounds, until one is small enough or the time for the search is over."""
         recorded, at_ns = self._original.test, self._original.at_ns
         self._start_stage(self._budget_s / 4)
         for test in self._original.repeats:
@@ -88,9 +95,6 @@ class Search:
                 self._reduce(self.best, stage_s, seeds)
             if self._is_small() or self._pool.cpu_s >= self._search_s:
                 break
-        is_done = self._pool.cpu_s < self._search_s
-        self._make_minimal()
-        self._ended = "done" if is_done else "budget"
 
     def summary(self) -> Summary:
         """Return the result so far. The caller fills in the fields that come from the final saved run."""
@@ -112,6 +116,10 @@ class Search:
         """Yield the caveats for the summary, such as crashed candidates or a search that ended early."""
         if problems := self._pool.problems:
             yield f"{len(problems)} candidates crashed; the first: {short(problems[0])}"
+        if refusals := self._pool.refusals:
+            yield f"{len(refusals)} candidates were refused; the first: {short(refusals[0], 500)}"
+        if self._original.is_unrepeatable:
+            yield "the original run is unrepeatable: a second run of its seed had another digest"
         if (best := self.best) is None:
             return
         if self._ended != "done":
@@ -122,7 +130,7 @@ class Search:
             yield "not every fault was shown to be needed"
         if best.caveat:
             yield f"correct nodes may not pass this test: {best.caveat}"
-        if any(FAULTS[window.fault].is_triggered for window in best.test.schedule or ()):
+        if any(fault_type(window.fault).is_triggered for window in best.test.schedule or ()):
             yield "triggered faults now occur at fixed times, and no longer wait for their trace events"
         if best.test.tuning != (recorded := self._original.test.tuning):
             yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
@@ -157,7 +165,15 @@ class Search:
         seeds that some steps try.
         """
         self._start_stage(seconds)
-        steps: list[Step] = [
+        steps, before = self._list_steps(seeds), None
+        while failure is not None and failure is not before:
+            before = failure
+            for step in steps:
+                while smaller := self._find_failure(step(failure), below=failure):
+                    failure = smaller
+
+    def _list_steps(self, seeds: int) -> list[Step]:
+        return [
             lambda current: smaller_variants.truncate(current.explicit_test, current.at_ns),
             lambda current: [current.explicit_test],
             self._make_step(smaller_variants.fewer_keys),
@@ -176,12 +192,6 @@ class Search:
                 else ()
             ),
         ]
-        before = None
-        while failure is not None and failure is not before:
-            before = failure
-            for step in steps:
-                while smaller := self._find_failure(step(failure), below=failure):
-                    failure = smaller
 
     def _make_step(self, edit: Callable[[Test], Iterable[Test]], seeds: int = 0) -> Step:
         """Return a step that tries the edit's variants, and, if runs are cheap, again with `seeds` other seeds."""
@@ -230,11 +240,12 @@ class Search:
     def _make_minimal(self) -> None:
         """Remove single faults from the best test, with the full recovery limit, until all others are needed.
 
-        Sets `_is_minimal` only if that was shown within the reserved time, and no candidate of the last pass crashed.
+        Sets `_is_minimal` only if that was shown within the reserved time, and no candidate of the last pass crashed
+        or was refused.
         """
         end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
-            best, has_redundant_fault, crashes = self.best, False, len(self._pool.problems)
+            best, has_redundant_fault, undecided = self.best, False, self._pool.undecided
             for test in smaller_variants.without_each_fault(best.test):
                 call = partial(try_candidate, self._target, test, hurry=False)
                 (failure,) = self._pool.map([call], end_s - self._pool.cpu_s)
@@ -243,7 +254,7 @@ class Search:
                 self._update_best(failure)
                 has_redundant_fault |= failure is not None
             if self.best is best:
-                self._is_minimal = not has_redundant_fault and len(self._pool.problems) == crashes
+                self._is_minimal = not has_redundant_fault and self._pool.undecided == undecided
                 return
 
     # -- running candidates
@@ -251,7 +262,12 @@ class Search:
     @property
     def _search_s(self) -> float:
         """The CPU time at which the search must stop, to leave time for minimizing and rerunning the best test."""
-        return self._budget_s * (1 - _RESERVED_SHARE) - (self.best.cpu_s if self.best else 0)
+        return self._budget_s * (1 - _RESERVED_SHARE) - self._final_run_s
+
+    @property
+    def _final_run_s(self) -> float:
+        """The CPU time that it will take to store the best test as a run."""
+        return self.best.cpu_s if self.best else 0
 
     def _start_stage(self, seconds: float) -> None:
         """Set the deadline to `seconds` of CPU time from now, but no later than the end of the search."""

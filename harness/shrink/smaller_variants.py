@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.generator.scheduled import Operations, ScheduledOperation
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.test import Test, node_names, with_schedule
 
@@ -30,7 +30,7 @@ def limit_ns(test: Test) -> int:
 
 def is_closing(window: FaultWindow, end_ns: int) -> bool:
     """Return whether this is a closing fault, which is injected once more after the cluster has recovered."""
-    return window.begin_ns >= end_ns and window.asked == FAULTS[window.fault].closing
+    return window.begin_ns >= end_ns and window.asked == fault_type(window.fault).closing
 
 
 def with_faults(test: Test, windows: Iterable[FaultWindow], end_ns: int | None = None) -> Test:
@@ -66,7 +66,7 @@ def make_explicit(test: Test, faults: Sequence[FaultWindow], issued: Sequence[Sc
     if test.schedule is not None and all(window.resolved for window in test.schedule):
         faults = test.schedule
     times_ns = [
-        window.begin_ns for window in faults if not window.lasting and window.asked != FAULTS[window.fault].closing
+        window.begin_ns for window in faults if not window.lasting and window.asked != fault_type(window.fault).closing
     ]
     times_ns += [op.time_ns for op in test.operations or ()]
     return with_faults(test, faults, max(limit_ns(test), max(times_ns, default=0) + 1))

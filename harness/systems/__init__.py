@@ -24,5 +24,5 @@ SYSTEMS: OpenRegistry[System] = OpenRegistry(
 
 
 def can_simulate(name: str) -> bool:
-    """Return whether the name is that of a built-in system which runs in the simulator. Imports no user code."""
+    """Return whether this is a built-in system whose nodes the simulator implements. Imports no user code."""
     return name in SYSTEMS and SYSTEMS[name].supports_simulation
