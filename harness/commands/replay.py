@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -20,19 +21,29 @@ from splitbrain.harness.commands.console.flags_from_option_table import option_p
 from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
+from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
-from splitbrain.harness.run.first_replay_difference import Difference, first_difference, have_same_history
+from splitbrain.harness.run.first_replay_difference import (
+    Difference,
+    first_difference,
+    have_same_history,
+    list_changed_versions,
+)
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, list_failures, read_artefact
 from splitbrain.harness.run.replay_outcomes import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import RunDirectory, create_run_directory
+from splitbrain.harness.stored_runs.saved_run import SavedResults
 from splitbrain.harness.test import Test, validate_test
 from splitbrain.harness.version import VERSION
+
+_UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that the simulator cannot repeat"
 
 
 @with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
@@ -150,6 +161,25 @@ class Replay:
         # Digests cover traces, which another version may write in another way. Histories stay comparable.
         return have_same_history(self.recorded, self.runs[0][0].path)
 
+    @cached_property
+    def _recorded_results(self) -> SavedResults | None:
+        return (find_run(self.recorded, self.artefact) or (None, None))[1]
+
+    @property
+    def causes(self) -> list[str]:
+        """The known reasons why the first replay of simulated programs differs from the recorded run."""
+        replayed, recorded = self.outcomes[0], self._recorded_results
+        if self.matches_recording is not False or not replayed.versions:
+            return []
+        causes = list_changed_versions(self.artefact.versions or {}, replayed.versions)
+        if recorded is not None and recorded.system_version != replayed.system_version:
+            causes.append("the adapter has changed")
+        if recorded is not None and recorded.is_repeatable is False:
+            causes.append("the recorded run was unrepeatable")
+        if replayed.is_repeatable is False:
+            causes.append("the replay is unrepeatable")
+        return causes
+
     @property
     def has_diverged(self) -> bool:
         """Whether an exact replay differs from the recorded run, so that it says nothing about that run.
@@ -202,6 +232,8 @@ class Replay:
                 f"history        as recorded by splitbrain {self.artefact.version}, which computes digests differently"
             ]
         lines = [f"digest         {replayed}, but {recorded} was recorded by splitbrain {self.artefact.version}"]
+        if self.outcomes[0].versions:
+            lines += [f"cause          {cause}" for cause in self.causes or [_UNKNOWN_CAUSE]]
         if (difference := self.difference) is not None:
             return [*lines, *str(difference).split("\n")]
         return [*lines, "the first difference is unknown: the recorded run is not available"]
@@ -213,7 +245,8 @@ class Replay:
         """
         if self.has_diverged:
             versions = f"recorded by splitbrain {self.artefact.version}, replayed by {VERSION}"
-            return f"not the recorded run ({versions}); this one is {self.outcomes[0].verdict}"
+            causes = short("; ".join(self.causes), 500)
+            return f"not the recorded run ({causes or versions}); this one is {self.outcomes[0].verdict}"
         if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
             return str(tally_replays(self.artefact.failure, self.outcomes))
         failure = first_signature(self.outcomes[0])
@@ -246,6 +279,8 @@ class Replay:
                 "replayed": self.outcomes[0].digest,
                 "equal": None if self.matches_recording is None else self.outcomes[0].digest == self.artefact.digest,
             },
+            "versions": {"recorded": self.artefact.versions or None, "replayed": self.outcomes[0].versions or None},
+            "causes": self.causes,
             "difference": self.difference,
             "tally": tally_replays(self.artefact.failure, self.outcomes),
             "runs": [
@@ -256,6 +291,7 @@ class Replay:
                     "failure": first_signature(results),
                     "failures": list_failures(results),
                     "reason": results.reason,
+                    "is_repeatable": None if results.is_repeatable is msgspec.UNSET else results.is_repeatable,
                 }
                 for directory, results in self.runs
             ],

@@ -1,8 +1,8 @@
-"""Find where the histories and traces of two runs first differ."""
+"""Find where the histories and traces of two runs first differ, and which of their versions do."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import zip_longest
 from pathlib import Path
 from typing import BinaryIO
@@ -60,6 +60,12 @@ def have_same_history(recorded: Path, replayed: Path) -> bool:
         return all(
             old_line == new_line for old_line, new_line in zip_longest(_read_client_lines(old), _read_client_lines(new))
         )
+
+
+def list_changed_versions(recorded: Mapping[str, str], replayed: Mapping[str, str]) -> list[str]:
+    """Describe how the versions of Python and the libraries differ. One that only one run has used does not count."""
+    changed = [name for name, version in replayed.items() if recorded.get(name, version) != version]
+    return [f"{name} was {short(recorded[name], 40)} and is now {replayed[name]}" for name in changed]
 
 
 def _read_client_lines(file: BinaryIO) -> Iterator[bytes]:
