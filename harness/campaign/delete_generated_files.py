@@ -21,7 +21,8 @@ from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
 from splitbrain.harness.run.node_file_listing import list_node_files
 from splitbrain.harness.shrink import summary as shrink
-from splitbrain.harness.stored_runs.saved_run import read_json, read_results, read_test
+from splitbrain.harness.stored_runs.saved_run import SavedTest, read_json, read_results, read_test
+from splitbrain.harness.systems import can_simulate
 
 _OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
@@ -83,8 +84,11 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
     names = [store.PAGE, "report.png", "report.svg", store.INTERRUPTED]
     if store.DEFINITION in present:  # written before the following files, and deleted after them
         names.append(store.HISTORY)
-        if not (is_simulated := read_test(run).environment == "sim"):
-            names += [store.STATUS_LOG, store.NODE_FILES]
+        test = read_test(run)
+        if not (is_simulated := test.environment == "sim"):
+            names.append(store.STATUS_LOG)
+        if _lists_node_files(test):
+            names.append(store.NODE_FILES)
         if _is_shrunk(run):
             names += [_TIMELINE, store.DIAGRAM if is_simulated else store.SCENARIO, shrink.SUMMARY]
         if _may_have_artefact(run, present):
@@ -92,6 +96,11 @@ def _list_candidate_names(run: Path, present: Collection[str]) -> list[str]:
         names += [store.REPORT, store.RESULTS]
     names.append(store.DEFINITION)
     return [*names, *_JOB_FILES] if re.fullmatch(_JOB_DIRECTORY, run.name) else names
+
+
+def _lists_node_files(test: SavedTest) -> bool:
+    """Return whether runs of the test may list their nodes' files. The simulated Raft only ever writes its traces."""
+    return test.environment != "sim" or not can_simulate(test.system or "raft")
 
 
 def _is_shrunk(run: Path) -> bool:
@@ -191,10 +200,10 @@ def _list_generated_node_files(run: Path, names: Collection[str]) -> list[Path]:
     else:
         nodes = [name for name in names if re.fullmatch(r"n\d+", name) and store.HISTORY in names]
     present = list_node_files(run, nodes)
-    if test.environment == "sim":
-        written = {path for node in nodes for path in (node, f"{node}/{_TRACE}") if not (run / path).is_symlink()}
-    elif (listed := read_json(run / store.NODE_FILES, list[str])) is not None:
+    if _lists_node_files(test) and (listed := read_json(run / store.NODE_FILES, list[str])) is not None:
         written = set(listed)
+    elif test.environment == "sim":
+        written = {path for node in nodes for path in (node, f"{node}/{_TRACE}") if not (run / path).is_symlink()}
     else:  # once the history is gone, the list has been used and deleted
         written = {path for path in present if store.HISTORY in names and _is_known_node_file(run, path)}
     user_directories = {str(parent) for path in present if path not in written for parent in Path(path).parents}

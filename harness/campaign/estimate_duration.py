@@ -6,22 +6,26 @@ import random
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 
 import msgspec
 
 from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan_schema import Plan
+from splitbrain.harness.options import MIXED_RATES
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import is_simulated_program
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 
 _ESTIMATE_SAMPLE_SIZE = 50
 _GUESSED_OVERHEAD_S = 10.0
 _GUESSED_SIM_SPEED = 10.0
 """Simulated seconds per second: a low guess, replaced by measurements after the first campaign."""
+_GUESSED_PROGRAM_SPEED, _GUESSED_PROGRAM_OPERATIONS_PER_S, _GUESSED_PROGRAM_STARTUP_S = 20.0, 200.0, 2.0
+"""Simulated programs take time to start, for their timers, and above all for each operation."""
 
 
 class CellEstimate(msgspec.Struct, frozen=True):
@@ -86,4 +90,11 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
     recovery_s = max(timeouts.recovery_timeout - DEFAULT_TIMEOUTS.recovery_timeout, 0)
     overhead_s = _GUESSED_OVERHEAD_S + startup_s + recovery_s
     guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else limit + overhead_s
+    if is_simulated_program(SYSTEMS.find(cell.system), cell.env):
+        rate = cell.rate if isinstance(cell.rate, int | float) else fmean(MIXED_RATES)
+        guess = (
+            _GUESSED_PROGRAM_STARTUP_S
+            + limit / _GUESSED_PROGRAM_SPEED
+            + limit * rate / _GUESSED_PROGRAM_OPERATIONS_PER_S
+        )
     return CellEstimate(str(cell), runs, round(median(seconds) if seconds else guess, 3), len(seconds))

@@ -274,9 +274,9 @@ class Shrink(_StrictModel):
     """The time for shrinking new failures, all together; 0 switches it off."""
 
     budget_s: Annotated[float, Field(ge=0, le=MAX_SECONDS)] = 60.0
-    """CPU seconds for the built-in Raft, in the simulator."""
+    """CPU seconds in the simulator, for simulated runs and for the built-in Raft."""
     wall_s: Annotated[float, Field(ge=0, le=MAX_SECONDS)] = 0.0
-    """Seconds for all other systems, on fresh clusters."""
+    """Seconds for all other runs, on fresh clusters."""
 
 
 class Coverage(_StrictModel):

@@ -22,6 +22,7 @@ from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
+from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.saved_run import read_json
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.untrusted_files import require_inside
@@ -60,20 +61,24 @@ def _find_shrinkable_failures(
 ) -> list[FailureGroup]:
     """Return the new failures that have not been shrunk yet, at most one per run.
 
-    The built-in Raft `is_simulated`. Other systems need fresh clusters, which existing machines cannot provide.
+    Shrinking that is not `is_simulated` needs fresh clusters, which existing machines cannot provide.
     """
     audit = audit_campaign(campaign)
     # A row may refer to user code, and the user has only agreed to run the code in the campaign's own cells.
     cells = {
         cell
         for cell in audit.definition.cells
-        if (cell.system == Raft.name) == is_simulated and (is_simulated or cell.hosts is None)
+        if _is_shrunk_in_simulator(cell) == is_simulated and (is_simulated or cell.hosts is None)
     }
     by_run: dict[str, FailureGroup] = {}  # a run has room for one shrunk failure
     for failure in group_failures((row for row in audit.rows if row.cell in cells), baseline.accepts):
         if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists():
             by_run.setdefault(failure.example.run, failure)
     return list(by_run.values())
+
+
+def _is_shrunk_in_simulator(cell: Cell) -> bool:
+    return cell.system == Raft.name or cell.env == "sim"
 
 
 def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:
@@ -86,7 +91,7 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
     arguments = ["shrink", str(run), "--directory", str(shrunk_directory)]
     arguments += ["--signature", str(failure.signature)] if failure.signature else []
     arguments += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
-    if cell.system == Raft.name:
+    if _is_shrunk_in_simulator(cell):
         arguments += ["--budget", str(budget_s)]
         timeout_s, where = budget_s * _MAX_WALL_TO_CPU_RATIO + 60, "in the simulator"
     else:

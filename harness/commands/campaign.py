@@ -64,7 +64,7 @@ class PlanOptions:
     disk: Annotated[float | None, Flag(help="Prune old valid runs above this size, in megabytes.")] = None
     shrink_budget: Annotated[float | None, Flag(help="CPU seconds for shrinking new failures; 0 for none.")] = None
     shrink_wall: Annotated[
-        float | None, Flag(help="Seconds for shrinking new failures of systems other than the built-in Raft.")
+        float | None, Flag(help="Seconds for shrinking new failures on real nodes. The built-in Raft needs none.")
     ] = None
     name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
 

@@ -189,7 +189,7 @@ def test_every_script_ends_as_its_own_campaign_does(script, tmp_path):
     assert "gate passed: " in output
     code, output = night(QUICK.replace("rate = 50", 'rate = 50\nsystem = "redis"'))
     assert code == 254, output
-    assert "redis has no simulated node" in output
+    assert "redis is not written in Python" in output
     assert "gate" not in output
     assert len(list(tmp_path.glob("store/*/campaign.json"))) == 1
     code, output = night(BROKEN_PLAN)

@@ -334,7 +334,7 @@ def test_what_does_not_belong_together_is_not_merged(splitbrain, campaign_of):
         (["--seeds", "1", "--env", "ssh", "--hosts", "none.txt"], ["--hosts none.txt"]),
         (["--seeds", "1", "--env", "ssh", "--hosts", "n1=a@b", "--engine", "dask"], ["--engine dask", "--hosts"]),
         (["--seeds", "1", "--tuning", "reads=sideways"], ["--tuning reads=sideways"]),
-        (["--seeds", "1", "--system", "raft,redis"], ["redis has no simulated node"]),
+        (["--seeds", "1", "--system", "raft,redis"], ["redis is not written in Python"]),
         (["--seeds", "1", "--nemesis", "kill", "--nemesis", "memory"], ["--nemesis memory", "not possible"]),
         (["--seeds", "1", "--nodes", "3,1", "--nemesis", "partition"], ["--nemesis partition", "--nodes 2"]),
         (["--resume"], ["no matching campaign in store"]),
@@ -354,7 +354,7 @@ def test_bad_input_is_one_line_and_nothing_is_left(splitbrain, tmp_path, words, 
 def test_a_dry_run_refuses_what_every_run_would_refuse(splitbrain):
     for words, said in (
         (["--tuning", "reads=sideways"], "--tuning reads=sideways"),
-        (["--system", "redis"], "no simulated node"),
+        (["--system", "redis"], "not written in Python"),
     ):
         code, out, err = splitbrain("campaign", "--env", "sim", "--seeds", "1", "--dry-run", *words)
         assert (code, out, err.count("\n")) == (254, "", 1), err

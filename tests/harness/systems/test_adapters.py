@@ -116,9 +116,9 @@ def test_the_usual_faults_are_those_that_a_system_can_have(kv, clock, others):
     assert [spec.name for spec in test.nemesis] == ["partition", *others, "kill", "pause"]
 
 
-def test_no_system_of_others_runs_in_the_simulator(kv, capsys):
-    assert call(["run", "--env", "sim", "--system", "kv.py", "--time-limit", "1", "--nemesis", "none"]) == 254
-    assert "kv has no simulated node" in capsys.readouterr().err
+def test_a_built_in_system_in_another_language_is_not_simulated(kv, capsys):
+    assert call(["run", "--env", "sim", "--system", "etcd", "--time-limit", "1", "--nemesis", "none"]) == 254
+    assert "etcd is not written in Python" in capsys.readouterr().err
 
 
 # -- whole runs --------------------------------------------------------------------------------------------------------
