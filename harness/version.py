@@ -6,6 +6,7 @@ A build of a later commit therefore installs as an upgrade, and records show whi
 from __future__ import annotations
 
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -47,7 +48,8 @@ def _read_last_commit() -> tuple[int, str] | None:
 
     Return None if this is not a git checkout, or if git fails.
     """
-    if not (_ROOT / ".git").exists():
+    # A simulated adapter may import the test API from its test module, and cannot start git.
+    if not (_ROOT / ".git").exists() or "virtual_kernel" in sys.modules:
         return None
     # Take no locks: many runs may call this while a user commits. `git describe` would read the whole history.
     git = ["git", "--no-optional-locks", "-C", str(_ROOT)]

@@ -23,10 +23,14 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from splitbrain.checkers.history import Operation, Status
-from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.nemesis_option import list_adapter_faults
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+from splitbrain.harness.run.simulated_faults import list_simulated_kinds
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.testing.define_from_keywords import define_case
 
 _NS_PER_MS = 1_000_000
 _DRAWS = 8
@@ -40,18 +44,21 @@ like one.
 
 
 def schedules(
-    faults: Collection[str] = ("partition", "kill", "pause"), *, seconds: float, most: int = 6
+    faults: Collection[str] = ("partition", "kill", "pause"), *, seconds: float, most: int = 6, system: str = "raft"
 ) -> st.SearchStrategy[tuple[FaultWindow, ...]]:
     """Return schedules of up to `most` faults of these kinds, all beginning within the first `seconds` of a run.
 
     They shrink to few, early and short faults. Faults of one kind never overlap. Raises ValueError for a fault that the
-    simulator does not support.
+    simulator does not support for the `system`, which is named as for `simulate`.
     """
-    supported = [name for name, fault in FAULTS.items() if fault.capability in SimEnvironment.capabilities]
+    adapter = SYSTEMS.find(system)
+    names = [*FAULTS, *list_adapter_faults(adapter)]
+    kinds = list_simulated_kinds(define_case(seed=0, system=system, nemesis="none"), names)
+    supported = [name for name in names if any(fault == name for fault, _ in kinds)]
     if unknown := [name for name in faults if name not in supported]:
         raise ValueError(f"{', '.join(unknown)}: not in the simulator; choose from {', '.join(supported)}")
     limit_ms = int(seconds * 1000)
-    requests = [request for name in faults for request in _list_requests(FAULTS[name])]
+    requests = [request for name in faults for request in _list_requests(fault_type(name), kinds, adapter.has_leader)]
     begins = st.integers(0, max(limit_ms - _MIN_FAULT_MS, 0))
     lengths = st.integers(_MIN_FAULT_MS, max(limit_ms, _MIN_FAULT_MS))
     # One choice for the whole request: hypothesis deletes at most five at once, and must be able to delete a fault.
@@ -79,19 +86,18 @@ def _draw_window(
     return FaultWindow(fault, begin_ms * _NS_PER_MS, (begin_ms + length_ms) * _NS_PER_MS, asked)
 
 
-def _list_requests(fault: type[Fault]) -> list[tuple[str, Mapping[str, object]]]:
+def _list_requests(
+    fault: type[Fault], kinds: Collection[tuple[str, str]], has_leader: bool
+) -> list[tuple[str, Mapping[str, object]]]:
     """Return every request for the fault that the simulator supports. Hypothesis shrinks towards the first."""
-    choices = [_list_supported_choices(fault, words) for words in fault.choices.values()]
+
+    def is_supported(choice: str, word: str) -> bool:
+        return (fault.name, word) in kinds if choice == "kind" else has_leader or word not in LEADER_OPTIONS
+
+    choices = [[word for word in words if is_supported(choice, word)] for choice, words in fault.choices.items()]
     return [
         (fault.name, {**dict(zip(fault.choices, words, strict=True)), "draw": draw})
         for *words, draw in product(*choices, range(_DRAWS))
-    ]
-
-
-def _list_supported_choices(fault: type[Fault], words: Mapping[str, int]) -> Sequence[str]:
-    """Return those of a fault's options, `words`, for which the simulator has the required capability."""
-    return [
-        word for word in words if fault.capability_by_kind.get(word, fault.capability) in SimEnvironment.capabilities
     ]
 
 
