@@ -19,7 +19,7 @@ class KV(System):
     def client(self, node, nodes):
         return object()
 ''')
-cli("try", "kv.py", "--env", "sim", code=254)
+cli("try", "kv.py", "--env", "sim", code=1)
 printed = cli("try", "kv.py", "--env", "local", "--nodes", 1, "--workload", "register", "--json", code=(1, 254))
 if printed:  # this machine can run real nodes
     trial = json.loads(printed)
