@@ -95,12 +95,12 @@ def _render_short_timeline(run: Path, max_lines: int) -> list[str]:
 
     Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
     """
-    from splitbrain.harness.run.failure_timeline import timeline
+    from splitbrain.harness.run.failure_timeline import shorten, timeline
 
     entries = timeline(run)
     if len(entries) < max_lines:
         return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
-    shown = [entry for entry in entries if entry.kind not in ("operation", "omitted")][1 - max_lines :]
+    shown = shorten(entries, max_lines - 1)
     return [f"{_TIMELINE_TITLE} (shortened; see the report page)", *map(str, shown)]
 
 

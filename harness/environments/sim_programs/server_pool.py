@@ -41,7 +41,8 @@ class ServerLease:
         with _lock:
             _idle.extend(self.servers.values())
             self.servers = {}
-            for server in [server for server in _idle if not server.is_reusable] or _idle[:-_MAX_IDLE_SERVERS]:
+            kept = [server for server in _idle if server.is_reusable][-_MAX_IDLE_SERVERS:]
+            for server in [server for server in _idle if server not in kept]:
                 _close(server)
 
 
@@ -78,8 +79,8 @@ def measure_child_cpu_s() -> float:
 @atexit.register
 def close_idle_servers() -> None:
     with _lock:
-        for server in _idle:
-            _close(server)
+        while _idle:
+            _close(_idle[0])
 
 
 def _forget_servers() -> None:
