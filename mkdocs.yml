@@ -37,6 +37,7 @@ nav:
   - How-to guides:
       - Test your own system: systems.md
       - Start from a template or an example: examples.md
+      - Simulate your Python server: simulator.md
       - Add faults, checks and roles: extending.md
       - Choose a workload: workloads.md
       - Inject faults: faults.md
@@ -66,12 +67,14 @@ nav:
       - History files: files.md
       - Glossary: glossary.md
       - Benchmarks: benchmarks.md
+      - Bugs found: bugs-found.md
       - Compatibility: compatibility.md
       - Changelog: changelog.md
   - Internals:
       - Architecture: architecture.md
       - Checker internals: checker-internals.md
       - Fault internals: fault-internals.md
+      - Simulator internals: simulator-internals.md
       - The Raft service: raft.md
       - The scoreboard: scoreboard.md
       - Contributing: contributing.md

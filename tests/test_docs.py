@@ -181,7 +181,22 @@ def free_port() -> int:
 
 
 README = ROOT / "README.md"
-FOLLOWED = [document for document in DOCUMENTS if document not in (README, *GUIDES) and quick_lines(document)]
+SIMULATOR_GUIDE = ROOT / "docs" / "simulator.md"
+TESTED_ELSEWHERE = README, *GUIDES, SIMULATOR_GUIDE, ROOT / "docs" / "bugs-found.md"
+FOLLOWED = [document for document in DOCUMENTS if document not in TESTED_ELSEWHERE and quick_lines(document)]
+
+
+@pytest.mark.slow
+def test_the_simulator_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    lines = "".join(_BLOCK.findall(SIMULATOR_GUIDE.read_text())).splitlines()
+    lines.insert(-3, "pytest test_partition.py")  # before the fix
+    script = "\n".join(f"{line}; echo exit code $?" for line in lines)
+    in_a_session_of_its_own(script, tmp_path, {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"})
+    output = (tmp_path / "output.txt").read_text()
+    assert re.findall(r"(?m)^exit code (\d+)", output) == list("01101000"), output
+    assert re.search(r"shrunk +faults \d+ -> 1,", output)
+    assert re.search(r"output .* confirmed by (n\d), \1", output)
 
 
 @pytest.mark.parametrize("document", sweep(sorted(FOLLOWED, key=total_s), few=1), ids=lambda document: document.name)
