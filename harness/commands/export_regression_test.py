@@ -66,7 +66,7 @@ def export_command(
         # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system.
         system = system or (None if artefact.versions else recorded.system)
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
-        text = render_simulated_test(artefact, pytest.parent)
+        text = render_simulated_test(_make_repeatable(artefact), pytest.parent)
     elif live:
         confirmed = with_sensitive_settings(
             with_hosts(with_code(recorded, system, workload), None, hosts), None, settings
@@ -77,6 +77,14 @@ def export_command(
         text = _render_history_test(artefact, path if path.is_dir() else path.parent)
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
     Terminal().lines([*hints, write_test(pytest, text)])
+
+
+def _make_repeatable(artefact: Artefact) -> Artefact:
+    """Return the artefact, with the recorded faults in its test if the seed would now draw others."""
+    test = artefact.definition
+    if test.follows_from_seed:
+        return artefact
+    return msgspec.structs.replace(artefact, definition=validate_test(with_schedule(test, artefact.schedule)))
 
 
 def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:

@@ -214,6 +214,10 @@ class MemberActions(Protocol):
     failure: EnvironmentFailure | None
     """The environment failure, if any, that interrupted the last attempt to change the membership."""
 
+    @property
+    def is_complete(self) -> bool:
+        """Whether every node has a member, and no change is in progress."""
+
     def change(self, *steps: Collection[Node]) -> None:
         """Change the membership to each set of nodes in turn, replacing any earlier request.
 

@@ -58,6 +58,11 @@ class Members:
         self._vacant.add(node)
         await self._environment.wipe(node)
 
+    @property
+    def is_complete(self) -> bool:
+        """Whether every node has a member, and no change is in progress."""
+        return not (self._is_changing or self._vacant)
+
     def is_vacant(self, node: Node) -> bool:
         """Return whether the node's member has been destroyed and has no replacement yet."""
         return node in self._vacant

@@ -34,7 +34,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     choices, and a number for each parameter that was specified. `resolved` is the concrete injection, or None to choose
     the targets again. A `lasting` (persistent) fault begins after all others have ended, and stays active while the
     cluster must recover. `overtime_ns` is how long clients keep running after the time limit; a run that was extended
-    for its faults records this in its first window.
+    for its faults records this in its first window. So does `Run.schedule` with the `tuning` that `--nemesis all` drew.
     """
 
     fault: str
@@ -44,6 +44,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     resolved: Mapping[str, object] | None = None
     lasting: bool = False
     overtime_ns: Integer = 0
+    tuning: str | None = None
 
     @property
     def has_trigger(self) -> bool:
@@ -72,6 +73,11 @@ def schedule_from_history(
     if windows and isinstance(overtime_ns, int):
         windows[0] = replace(windows[0], overtime_ns=overtime_ns)
     return tuple(windows)
+
+
+def recorded_tuning(schedule: Schedule) -> str | None:
+    """Return the settings that were drawn for the run in which the schedule was recorded, or None."""
+    return next((window.tuning for window in schedule if window.tuning), None)
 
 
 def _attempt_to_window(fault: str, skipped: Skipped, origin_ns: int) -> FaultWindow:
@@ -193,6 +199,14 @@ def lasting_generator(schedule: Sequence[FaultWindow], origin_ns: int) -> Genera
     """
     begins = [next(_timed_operations(window)) for window in schedule if window.lasting]
     return Script(tuple((time_ns, template) for time_ns, _, template in begins), origin_ns) if begins else None
+
+
+def heals_before_lasting(schedule: Sequence[FaultWindow]) -> bool:
+    """Return whether the schedule has persistent faults, and all earlier faults end before the first of them begins."""
+    first_ns = min((window.begin_ns for window in schedule if window.lasting), default=None)
+    return first_ns is not None and all(
+        _end_ns(window) < first_ns for window in schedule if not window.lasting and window.begin_ns <= first_ns
+    )
 
 
 def _timed_operations(window: FaultWindow) -> Iterator[tuple[int, int, Template]]:

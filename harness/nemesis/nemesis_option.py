@@ -40,6 +40,11 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     lasting: bool = False
 
     @property
+    def is_drawn(self) -> bool:
+        """Whether `all` selected the fault, and the profile of the seed gave it options (`harness.swarm`)."""
+        return not self.named and bool(self.given)
+
+    @property
     def needs_own_disk(self) -> bool:
         """Whether the fault may fill a disk, so that each node needs a separate one."""
         return fault_type(self.name).needs_own_disk(self.given)

@@ -94,7 +94,7 @@ def select_possible_faults(
         if kinds:
             # With `all`, each fault is injected less often, or the cluster would never make progress.
             periodic = sum(fault.is_in_all and not fault.is_triggered for fault in FAULTS.values())
-            rarity = 1.0 if spec.named else max(1.0, periodic / _MAX_FULL_RATE_FAULTS)
+            rarity = 1.0 if spec.named or spec.is_drawn else max(1.0, periodic / _MAX_FULL_RATE_FAULTS)
             fault = RecurringFault(
                 fault_type(spec.name), spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )

@@ -18,6 +18,7 @@ from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.swarm import describe_profile
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.custom_check import find_ignored_checks
@@ -46,7 +47,9 @@ def run_test(
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
     system_class = SYSTEMS.find(test.system)
     tuning = test.settings()
-    if test.tuning == RANDOM_TUNING:
+    if test.swarm:
+        say(describe_profile(test.swarm, test.nemesis))
+    if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = system_class(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
     test = settle_timeouts(test, system)

@@ -31,6 +31,7 @@ from splitbrain.harness.run.log_patterns import check_log_patterns
 from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.rounds import Round
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.swarm import may_break_leases
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 
@@ -107,7 +108,7 @@ def judge(
     }
     if any(map(findings.exit_policy.is_fatal_signal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
-    if "reads=lease" in (test.tuning or "") and any(row.fault == "clock" for row in faults):
+    if "reads=lease" in (test.tuning or "") and any(may_break_leases(f.name, f.asked) for f in recorded_faults(events)):
         checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
     if findings.layer_failure is not None:
         checks = _withdraw_violations(checks, findings.layer_failure)

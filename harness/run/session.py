@@ -162,7 +162,7 @@ class Session:
     ) -> float:
         """Run the phases from the lasting faults to the final phase. Return the recovery limit that applied."""
         if not self._has_ended_early():
-            await self._run_lasting_faults(driver, faults, self.findings.began_ns or 0)
+            await self._run_lasting_faults(driver, injector, faults)
         membership_problem = await self._heal(driver, injector, faults)
         limit_s = await self._choose_recovery_limit(membership_problem)
         await self._run_final_phase(cluster, driver, limit_s)
@@ -201,15 +201,22 @@ class Session:
         if self._has_ended_early():
             self.findings.main_phase_ends_ns = [self.environment.now_ns()]
 
-    async def _run_lasting_faults(self, driver: Driver, faults: Sequence[RecurringFault], began_ns: int) -> None:
+    async def _run_lasting_faults(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
         """Start the lasting faults, if any, end all others, and record which keys the cluster then fails to serve."""
-        test = self.test
+        test, began_ns = self.test, self.findings.began_ns or 0
         if lasting := [fault for fault in faults if fault.is_lasting]:
             recorded = explicit_schedule.lasting_generator(test.schedule or (), began_ns)
             at_random = random_schedule.lasting_generator(lasting, Random(f"{test.seed}/lasting"))
             transient = [fault for fault in faults if not fault.is_lasting]
+            is_drawn = any(spec.lasting and spec.is_drawn for spec in test.nemesis)
             if self.system.expected_exits or any(issubclass(fault.fault, CustomFault) for fault in transient):
                 await self._end_faults(driver, transient)  # a lasting fault could prevent that
+            elif is_drawn or explicit_schedule.heals_before_lasting(test.schedule or ()):
+                # Other faults may leave no target, and together with a membership change it may cost the majority.
+                await self._end_faults(driver, transient)
+                is_timed = recorded is not None and self.environment.is_simulated  # the schedule includes the wait
+                if not is_timed and not await self._wait_for_members(injector):
+                    return
             await driver.drive(nemesis(recorded or at_random))
             await driver.drive(nemesis(random_schedule.final_generator(transient)))
             deadline_ns = self._deadline_ns(test.recovery_limit_s)
@@ -332,6 +339,16 @@ class Session:
             )
         if Capability.CUSTOM in environment.capabilities:
             await environment.custom_faults.finish(self.test.recovery_limit_s)
+
+    async def _wait_for_members(self, injector: Nemesis) -> bool:
+        """Return whether all membership changes end within the recovery limit."""
+        deadline_ns = self._deadline_ns(self.test.recovery_limit_s)
+        await self.environment.sleep(1e-3)  # so that the times in the schedule show that the other faults ended first
+        while self.environment.now_ns() < deadline_ns:
+            if self.environment.members.is_complete and await injector.settle(0) is None:
+                return True
+            await self.environment.sleep(_MIN_RETRY_INTERVAL_S)
+        return False
 
     async def _choose_recovery_limit(self, membership_problem: Problem | None) -> float:
         """Return how long the final phase may take: less than usual if waiting is unlikely to change the verdict.

@@ -41,7 +41,8 @@ def with_faults(test: Test, windows: Iterable[FaultWindow], end_ns: int | None =
     end_ns = limit_ns(test) if end_ns is None else max(end_ns, MS)
     schedule: list[FaultWindow] = []
     closing: set[str] = set()
-    for window in sorted(windows, key=attrgetter("begin_ns"))[::-1]:
+    # Only the test says which settings apply, or an exported test would get back those that were removed from it.
+    for window in sorted((replace(window, tuning=None) for window in windows), key=attrgetter("begin_ns"))[::-1]:
         if window.lasting:
             schedule.insert(0, replace(window, begin_ns=end_ns, end_ns=None, overtime_ns=0))
         elif is_closing(window, max(end_ns, limit_ns(test))):
