@@ -70,6 +70,9 @@ def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> C
     if findings.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
         cause = "all clients may belong to nodes that the lasting fault has cut off"
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
+    if findings.unserved_under_lasting_faults and findings.lacked_members_under_lasting_faults:
+        cause = "the lasting fault began during a membership change, and may have affected a majority of the members"
+        return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use more nodes")
     if findings.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
         return _build_liveness_check(lasting_fault_violation(findings.unserved_under_lasting_faults, limit_s, lasting))

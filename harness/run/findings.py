@@ -23,6 +23,7 @@ class Findings(msgspec.Struct):
     - `unrecovered`: why the healed cluster was not healthy.
     - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
+    - `lacked_members_under_lasting_faults`: whether a membership change was still unfinished by then.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `interference`: what another process did to the nodes.
     - `blocking`: the client methods that blocked their event loop.
@@ -43,6 +44,7 @@ class Findings(msgspec.Struct):
     unrecovered: str | None = None
     unserved: Sequence[Key] | None = None
     unserved_under_lasting_faults: Sequence[Key] = ()
+    lacked_members_under_lasting_faults: bool = False
     skipped: Mapping[str, str] = {}
     interference: str | None = None
     blocking: Blocking = Blocking()

@@ -221,6 +221,7 @@ class Session:
             await driver.drive(nemesis(random_schedule.final_generator(transient)))
             deadline_ns = self._deadline_ns(test.recovery_limit_s)
             self.findings.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
+            self.findings.lacked_members_under_lasting_faults = not self.environment.members.is_complete
 
     async def _heal(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> Problem | None:
         """End all faults. Return the problem if the cluster does not get all of its members back in time.

@@ -134,6 +134,13 @@ def test_a_change_of_membership_is_not_over_while_there_are_learners():
     assert simulate(nodes=3, rate=40, time_limit=20, seed=27, nemesis=nemesis).verdict != "invalid"
 
 
+def test_a_cluster_is_not_blamed_if_a_lasting_fault_kills_one_of_its_two_remaining_members():
+    nemesis = "membership:interval=3,partition:interval=3,packets,kill:leader:lasting"
+    run = simulate(nodes=3, rate=10, time_limit=10, seed=8, nemesis=nemesis)
+    assert run.verdict == "unknown"
+    assert "the lasting fault began during a membership change" in run.results.reason
+
+
 @pytest.mark.slow
 def test_all_faults_leave_a_stuck_leader_alone_until_it_is_noticed(monkeypatch):
     propose = RaftCore.propose
