@@ -36,7 +36,7 @@ _MAX_OPERATIONS = 24
 _MAX_CONTEXT_ENTRIES = 20
 """How many of the latest fault and node events are shown."""
 _MAX_PRINTED_LINES = 20
-"""Printed lines have a limit of their own, so that they never displace a fault."""
+"""Printed lines have a separate limit, so that they never displace a fault."""
 
 _SMALL_HISTORY_BYTES = 1 << 20
 _MAX_TRACE_LINE_BYTES = 1 << 16

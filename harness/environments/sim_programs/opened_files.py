@@ -52,8 +52,8 @@ class OpenedFiles:
 def find_library_versions(paths: Iterable[str]) -> dict[str, str]:
     """Return the versions of the installed distributions that these files belong to, by name."""
     packages = {match.groups() for path in paths if (match := re.match(_PACKAGE, path))}
-    found = [_map_distributions(directory, os.stat(directory).st_mtime_ns).get(name) for directory, name in packages]
-    return dict(sorted(filter(None, found)))
+    versions = [_map_distributions(directory, os.stat(directory).st_mtime_ns).get(name) for directory, name in packages]
+    return dict(sorted(filter(None, versions)))
 
 
 @lru_cache(maxsize=8)

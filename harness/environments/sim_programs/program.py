@@ -50,7 +50,7 @@ class Program:
         self._is_suspended = False
         """Whether a step is unfinished, for example because C code waits for a sync. All threads stand still."""
         self._continuation: tuple[int, Callable[[], None]] | None = None
-        """When to go on with that step, and how, once that is known."""
+        """When to resume that step, and how, once that is known."""
         seed, is_real = self._random.getrandbits(62), launch.executable is not None
         handler = CallHandler(self, Random(seed), is_real)
         self._channel = self._simulation.launcher.start(
@@ -145,7 +145,7 @@ class Program:
         monotonic_ns, timer_ns, wall_reads, monotonic_reads, outputs = reply
         if wall_reads or monotonic_reads:
             self._host.clock.count_reads(wall_reads, monotonic_reads)
-        # Each reading has advanced its clock. Nobody may get a message before the time at which it was sent.
+        # Each reading has advanced its clock. No process may get a message before the time at which it was sent.
         end_ns = self._host.clock.find_true_time_ns(monotonic_ns)
         if end_ns - self._loop.now_ns <= _MAX_CLOCK_LEAD_NS:
             self._apply_outputs(outputs, timer_ns)

@@ -1,6 +1,6 @@
 """Choose the steps of simulated programs that a diagram draws. Their protocol is unknown, so this goes by repetition.
 
-Whatever programs keep sending or printing while no client operation is under way is taken for background traffic, such
+Whatever programs keep sending or printing while no client operation is under way is treated as background traffic, such
 as heartbeats.
 """
 

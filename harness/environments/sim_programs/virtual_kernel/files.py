@@ -37,7 +37,7 @@ _syncing: list[scheduler.Thread] = []
 
 
 def _sync(fd: Any) -> None:
-    """Wait for the simulated disk, while other threads go on."""
+    """Wait for the simulated disk, while other threads continue."""
     descriptor = to_descriptor(fd)
     channel.require_node()
     if channel.is_forked_child or stat.S_IFMT(_real["fstat"](descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):

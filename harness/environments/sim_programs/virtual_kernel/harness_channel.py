@@ -60,7 +60,7 @@ def exit_process(status: int) -> NoReturn:
 def refuse(reason: str, stack: list[tuple[str, int]] | None = None) -> NoReturn:
     """End the run, because the program does something that cannot be simulated.
 
-    An exception would not do: the program could catch it, and go on to a false result.
+    An exception would not do: the program could catch it and produce a false result.
     """
     require_node()
     import threading

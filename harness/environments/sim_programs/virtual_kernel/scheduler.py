@@ -20,7 +20,7 @@ POLL_COST: Final = 20
 
 _PREEMPTION_CHANCE: Final = 0.1
 _BUSY_WORK_LIMIT: Final = 1000
-_FIRST_NAP_NS, _LONGEST_NAP_NS = 1_000_000, 20_000_000
+_FIRST_NAP_NS, _MAX_NAP_NS = 1_000_000, 20_000_000
 _STEPS_PER_COLLECTION, _STEPS_PER_FULL_COLLECTION = 128, 4096
 
 
@@ -144,7 +144,7 @@ def count_busy_work(cost: int) -> None:
     if thread.busy_work > _BUSY_WORK_LIMIT and _hub is not None and not channel.is_forked_child:
         nap_ns = thread.nap_ns
         wait_in(_napping, now_ns + nap_ns)
-        thread.nap_ns = min(2 * nap_ns, _LONGEST_NAP_NS)
+        thread.nap_ns = min(2 * nap_ns, _MAX_NAP_NS)
 
 
 def compute_deadline(timeout_s: float | None) -> int | None:
