@@ -22,7 +22,7 @@ from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
 from splitbrain.harness.environments.base import Connection, Connections, Node
 from splitbrain.harness.environments.custom_fault_calls import FaultMethods
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
-from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import FIRST_VIRTUAL_FD
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems import SYSTEMS
@@ -43,7 +43,6 @@ class AdapterSettings(NamedTuple):
     keywords: Mapping[str, Any]
     timeouts: Timeouts
     locations: Sequence[NodeLocation]
-    boot_ns: int
 
 
 class NodeSetup(NamedTuple):
@@ -62,18 +61,17 @@ class AdapterSide(AsyncioRuntime, Connections):
         self.system = System()
         self._locations: dict[Node, NodeLocation] = {}
         self._clients: dict[int, Client] = {}
-        self._boot_ns = 0
 
     async def load(self, settings: AdapterSettings) -> None:
         self._locations = {location.name: attach_runner(location, _run_command) for location in settings.locations}
-        self.nodes, self._boot_ns = tuple(self._locations), settings.boot_ns
+        self.nodes = tuple(self._locations)
         self.system = SYSTEMS.find(settings.system)(**settings.keywords)
         for (name, value), own in zip(settings.timeouts._asdict().items(), read_timeouts(self.system), strict=True):
             if value != own:
                 setattr(self.system, f"{name}_s", value)
 
     def now_ns(self) -> int:
-        return time.monotonic_ns() - self._boot_ns
+        return time.monotonic_ns() - BOOT_NS
 
     def location(self, node: Node) -> NodeLocation:
         return self._locations[node]

@@ -11,8 +11,7 @@ from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, Skew
 from splitbrain.harness.agent.measurement_types import ClockShift
 from splitbrain.harness.environments.fault_settings import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS as BOOT_NS
-from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import EPOCH_NS as EPOCH_NS
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
 
 
 class HostClock:

@@ -31,13 +31,15 @@ class _Sync(NamedTuple):
 class HostDisk:
     """The directory `data` of a host. It has a `mirror`, and can fail, only after `begin_tracking`."""
 
-    def __init__(self, directory: Path, loop: Loop, random: Random, count_descriptors: Callable[[FileId], int]) -> None:
+    def __init__(
+        self, directory: Path, loop: Loop, random: Random, list_open_flags: Callable[[FileId], list[int]]
+    ) -> None:
         self.mirror: DiskMirror | None = None
         self.setting = DiskSetting()
         self._directory = directory
         self._loop = loop
         self._random = random
-        self._count_descriptors = count_descriptors
+        self._list_open_flags = list_open_flags
         self._syncs: list[_Sync] = []
         self._counts = DiskCounts()
         self._state = DiskLayerState()
@@ -53,8 +55,7 @@ class HostDisk:
     def _create_mirror(self) -> None:
         storage = self._directory.parents[1] / f"{self._directory.parent.name}.mirror"
         self._directory.mkdir(exist_ok=True)
-        self.mirror = DiskMirror(self._directory, storage, lambda: self._loop.now_ns / 1e9, self._count_descriptors)
-        self.mirror.change_count = 0
+        self.mirror = DiskMirror(self._directory, storage, lambda: self._loop.now_ns / 1e9, self._list_open_flags)
 
     def _write_back(self, _: None) -> None:
         if self.mirror is not None:
@@ -92,13 +93,15 @@ class HostDisk:
         if self.mirror is None or not sync.is_on_disk:
             sync.answer(0)
         elif self.setting.sync_error and sync.file_id is not None:
-            # Linux would report the loss to all other descriptors of the file, too. One copy belongs to this sync.
-            if self._count_descriptors(sync.file_id) <= 2:
-                self.mirror.fail_sync(sync.file_id)
+            # Linux also marks the pages as clean. Here they stay dirty, since the mirror could not see a program that
+            # recovers by writing the same bytes again.
             self._counts = self._counts._replace(failed=self._counts.failed + 1)
             sync.answer(errno.EIO)
         else:
-            self.mirror.sync_all() if sync.file_id is None else self.mirror.sync(sync.file_id)
+            if sync.file_id is None:
+                self.mirror.sync_all()
+            else:
+                self.mirror.sync(sync.file_id)
             self._state = self._state._replace(syncs=self._state.syncs + 1)
             sync.answer(0)
 

@@ -50,15 +50,15 @@ def _get_attributes(status: os.stat_result) -> Attributes:
 class DiskMirror:
     """The model of `directory`, whose present content is durable. The model keeps its own copy in `storage`.
 
-    `count_descriptors` returns how often the node's processes have a file open.
+    `list_open_flags` returns the flags of each descriptor that the node's processes have for a file.
     """
 
     def __init__(
-        self, directory: Path, storage: Path, clock: Callable[[], float], count_descriptors: Callable[[FileId], int]
+        self, directory: Path, storage: Path, clock: Callable[[], float], list_open_flags: Callable[[FileId], list[int]]
     ) -> None:
         self.change_count = 0
         self._directory, self._storage = directory, storage
-        self._count_descriptors = count_descriptors
+        self._list_open_flags = list_open_flags
         storage.mkdir()
         store = BackingStore(os.open(storage, os.O_RDONLY | os.O_DIRECTORY))
         self._disk = VolatileDisk(store, _get_attributes(directory.stat()), clock=clock)
@@ -70,6 +70,7 @@ class DiskMirror:
         self._names_may_differ, self._is_creating = True, False
         self._pending_synchronous_path: str | None = None
         self.sync_all()
+        self.change_count = 0
 
     def knows(self, file_id: FileId | None) -> bool:
         self._catch_up()
@@ -110,16 +111,6 @@ class DiskMirror:
         if (inode := self._find(file_id)) is not None:
             self._update_content(inode)
             self._disk.sync(inode)
-
-    def fail_sync(self, file_id: FileId) -> None:
-        """Mark a file's dirty pages as clean without writing them, as Linux does when a sync fails."""
-        self._catch_up()
-        if isinstance(file := self._find(file_id), File):
-            self._update_content(file)
-            file.drop_dirty_pages()
-
-    def keep_failed_writes(self) -> None:
-        self._disk.keep_failed_writes()
 
     def sync_all(self) -> None:
         self.update()
@@ -167,12 +158,15 @@ class DiskMirror:
         self._names_may_differ = self._is_creating = False
         self._pending_synchronous_path = None
         for file_id, file in self._inodes.items():
+            if not isinstance(file, File):
+                continue
             if file in self._synchronous:
-                if self._update_content(file):
+                self._update_content(file)
+                if file.batches:  # even if nothing differs: a write may have repeated the bytes that were there
                     self._disk.sync(file)
-                if not self._count_descriptors(file_id):
+                if not self._list_open_flags(file_id):
                     del self._synchronous[file]
-            if isinstance(file, File) and file.emptied_by is not None and not self._count_descriptors(file_id):
+            if file.emptied_by is not None and not self._list_open_flags(file_id):
                 self._update_content(file)
                 self._disk.close(file)
 
@@ -196,6 +190,8 @@ class DiskMirror:
             if (inode := self._inodes.get(file_id := _get_id(status)) or known.get(file_id)) is None:
                 target = os.readlink(child) if stat.S_ISLNK(status.st_mode) else b""
                 inode = self._disk.create_inode(_get_attributes(status), target=target)
+                if not self._is_creating and any(flags & os.O_DSYNC for flags in self._list_open_flags(file_id)):
+                    self._synchronous[inode] = None  # it was opened before the mirror began, or elsewhere
             inode.attributes = _get_attributes(status)
             self._inodes[file_id] = self._entries[directory, name] = inode
             self._paths[inode] = child
@@ -220,11 +216,10 @@ class DiskMirror:
             self._update_content(inode)
             self._disk.write_back(inode)
 
-    def _update_content(self, file: Inode) -> bool:
-        """Write to the model whatever differs in the real file, and return whether anything did."""
+    def _update_content(self, file: Inode) -> None:
+        """Write to the model whatever differs in the real file."""
         if not isinstance(file, File):
-            return False
-        count = self.change_count
+            return
         with suppress(PermissionError), open(self._paths[file], "rb", buffering=0) as real:
             size = os.fstat(real.fileno()).st_size
             if size < file.size:
@@ -237,7 +232,6 @@ class DiskMirror:
                         self.change_count += 1
             if size > file.size:
                 self._disk.resize(file, size)
-        return count != self.change_count
 
 
 def _as_directory(inode: Inode) -> Directory:

@@ -38,13 +38,13 @@ from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.sim_programs import availability
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
 from splitbrain.harness.environments.sim_programs.adapter_side import AdapterSettings, AdapterSide
-from splitbrain.harness.environments.sim_programs.clock import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.sim_programs.escapes import EscapeError, build_refusal
 from splitbrain.harness.environments.sim_programs.host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
 from splitbrain.harness.environments.sim_programs.node import ProgramNode
 from splitbrain.harness.environments.sim_programs.opened_files import OpenedFiles, find_library_versions
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
@@ -125,7 +125,7 @@ class ProgramEnvironment(SimulatedEnvironment):
             raise build_refusal("the adapter", escape) from None
         self._resources.callback(self._kill_all)
         locations = [node.location for node in self._nodes.values()]
-        settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations, BOOT_NS)
+        settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations)
         await self._describe(AdapterSide.load, settings)
         for name, node in self._nodes.items():
             files, variables, commands = await self._describe(AdapterSide.read_setup, name)

@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from random import Random
@@ -18,9 +18,8 @@ from splitbrain.harness.agent.clock_layer.vdso import find_functions
 from splitbrain.harness.agent.launcher.notifications import Listener
 from splitbrain.harness.environments.sim_programs import system_calls
 from splitbrain.harness.environments.sim_programs.availability import describe_unsupported_python
-from splitbrain.harness.environments.sim_programs.clock import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.sim_programs.escapes import EscapeError
-from splitbrain.harness.environments.sim_programs.lockstep import Channel
+from splitbrain.harness.environments.sim_programs.lockstep import Channel, SharedFiles
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel import protocol
 from splitbrain.harness.errors import EnvironmentFailure
@@ -61,7 +60,7 @@ class _ServerMachine:
             raise EscapeError("an import depends on the node")
 
     def read_clock_ns(self, is_wall: bool) -> int:
-        return EPOCH_NS if is_wall else BOOT_NS
+        return protocol.EPOCH_NS if is_wall else protocol.BOOT_NS
 
     def before_open(self, path: str, given_path: str, flags: int) -> None:
         self.opened_paths.add(given_path)
@@ -100,8 +99,9 @@ class ForkServer:
     """A process with the virtual kernel. Raises `EscapeError` if it cannot be started with this interpreter."""
 
     def __init__(self, interpreter: Interpreter) -> None:
-        self.is_reusable = False
-        """False during a request, so that a server whose request was interrupted is not used again."""
+        self._is_ready = False
+        """False during a request. If that is interrupted it stays so, since the reply would be taken for the next."""
+        self._child_count = 0
         self._machine, entropy = _ServerMachine(), _GuardedRandom(0)
         entropy.machine = self._machine
         self._handler = CallHandler(self._machine, entropy)
@@ -113,7 +113,7 @@ class ForkServer:
             their_requests.close()
             their_descriptors.close()
             try:
-                self.version, self.search_path = self._set_up(interpreter)
+                self.version, self.search_path, self.clock_address = self._set_up(interpreter)
             except (EOFError, OSError):
                 self.close()
                 lines = os.pread(errors.fileno(), _MAX_ERROR_BYTES, 0).decode(errors="replace").splitlines()
@@ -122,8 +122,8 @@ class ForkServer:
                 self.close()
                 raise
 
-    def _set_up(self, interpreter: Interpreter) -> tuple[str, list[str]]:
-        """Check the interpreter's version and have the filter installed. Return the version, and `sys.path`."""
+    def _set_up(self, interpreter: Interpreter) -> tuple[str, list[str], int]:
+        """Check the version and have the filter installed. Return the version, `sys.path` and the clock's address."""
         greeting = b""
         while not greeting.endswith(b"\n"):
             greeting += self._descriptors.recv(100) or _raise_eof()
@@ -138,13 +138,18 @@ class ForkServer:
             socket.send_fds(self._descriptors, [b"."], [names.fileno()])
         _, listeners, _, _ = socket.recv_fds(self._descriptors, 1, 1, socket.MSG_CMSG_CLOEXEC)
         self._listener = Listener(listeners[0] if listeners else _raise_eof())
-        self._channel = Channel(self._requests, self.pid, self._listener, self._handler, None)
-        full_version, search_path = self._channel.receive()
-        return full_version.split()[0], search_path
+        self._channel = Channel(self._requests, self.pid, self._listener, self._handler)
+        full_version, search_path, clock_address = self._channel.receive()
+        return full_version.split()[0], search_path, clock_address
 
     @property
     def pid(self) -> int:
         return self._process.pid
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether another run may use it: it awaits a request, and all of its children have been reaped."""
+        return self._is_ready and not self._child_count
 
     @property
     def opened_paths(self) -> set[str]:
@@ -171,39 +176,46 @@ class ForkServer:
 
     def fork(self, descriptors: Sequence[int], handler: CallHandler) -> Channel:
         """Return the channel to a new process. It gets its environment file, its log and the nodes' directories."""
+        if not self._is_ready:
+            raise EnvironmentFailure("the simulator's fork server was interrupted")
+        self._is_ready = False
+        self._child_count += 1
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        traceback_file = os.memfd_create("traceback")
+        files = SharedFiles(os.memfd_create("traceback"), os.memfd_create("outputs"))
         with theirs:
-            self.is_reusable = False
-            socket.send_fds(self._descriptors, [b"."], [theirs.fileno(), traceback_file, *descriptors])
-        return Channel(ours, self._request(0, handler), self._listener, handler, traceback_file)
+            socket.send_fds(self._descriptors, [b"."], [theirs.fileno(), *files, *descriptors])
+        return Channel(ours, self._request(0, handler), self._listener, handler, files)
 
     def kill(self, channel: Channel) -> int:
         """Kill a process unless it has ended. Return its exit code, or -N after signal N."""
-        with suppress(ProcessLookupError):
-            os.kill(channel.pid, signal.SIGKILL)
-        try:
-            return os.waitstatus_to_exitcode(self._request(channel.pid, self._handler))
-        finally:
-            channel.close()
+        with closing(channel):
+            if not self._is_ready:
+                self.close()
+                return -signal.SIGKILL
+            with suppress(ProcessLookupError):
+                os.kill(channel.pid, signal.SIGKILL)
+            status = self._request(channel.pid, self._handler)
+        self._child_count -= 1
+        return os.waitstatus_to_exitcode(status)
 
     def _request(self, pid: int | None, handler: CallHandler) -> Any:  # noqa: ANN401
         """Ask for a fork, or for a child's status. A new child may make system calls before the server replies."""
-        self.is_reusable, self._channel.handler = False, handler
+        self._is_ready, self._channel.handler = False, handler
         self._channel.send(pid)
         try:
             reply = self._channel.receive()
         except EOFError:
             raise EnvironmentFailure("the simulator's fork server was killed") from None
-        self.is_reusable = True
+        self._is_ready = True
         return reply
 
     def close(self) -> None:
         """Kill the server and whatever it has started."""
-        self.is_reusable = False
-        with suppress(ProcessLookupError):
-            os.killpg(self.pid, signal.SIGKILL)
-        self._process.wait(_START_TIMEOUT_S)
+        self._is_ready = False
+        if self._process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.pid, signal.SIGKILL)
+            self._process.wait(_START_TIMEOUT_S)
         self.disconnect()
 
     def disconnect(self) -> None:

@@ -52,7 +52,7 @@ class Host:
         """The fraction of every 100 ms in which its programs take no steps."""
         self.clock = HostClock(simulation.loop)
         random = Random(f"{simulation.seed}/disk/{name}")
-        self.disk = HostDisk(directory / "data", simulation.loop, random, self._count_descriptors)
+        self.disk = HostDisk(directory / "data", simulation.loop, random, self._list_open_flags)
         self.output = HostOutput(directory / "node.log", lambda line: on_line(name, line))
         self._start_count = 0
         (directory / "tmp").mkdir()
@@ -65,13 +65,18 @@ class Host:
         """Return the first time from `time_ns` on at which the fault `slow` lets a program run."""
         return max(time_ns, time_ns - time_ns % _SLOW_PERIOD_NS + int(self.stopped_share * _SLOW_PERIOD_NS))
 
-    def _count_descriptors(self, file_id: FileId) -> int:
-        count = 0
-        for pid in self.real_pids:
+    def _list_open_flags(self, file_id: FileId) -> list[int]:
+        """Return the flags of each descriptor that its processes, or their forked children, have for a file."""
+        flags: list[int] = []
+        pids = list(self.real_pids)
+        while pids:
+            process = Path(f"/proc/{pids.pop()}")
             with suppress(OSError):
-                names = os.listdir(f"/proc/{pid}/fd")
-                count += sum(identify(f"/proc/{pid}/fd/{name}") == file_id for name in names)
-        return count
+                names = [name for name in os.listdir(process / "fd") if identify(f"{process}/fd/{name}") == file_id]
+                texts = [(process / "fdinfo" / name).read_text() for name in names]
+                flags += (int(text.partition("flags:")[2].split()[0], 8) for text in texts)
+                pids += map(int, (process / "task" / process.name / "children").read_text().split())
+        return flags
 
     def close(self) -> None:
         self.disk.close()

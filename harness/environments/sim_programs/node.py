@@ -169,8 +169,7 @@ class ProgramNode:
             if disk.setting.volatile:
                 disk.lose_power([posixpath.relpath(log, "data") for log in logs])
                 self._recorder.note_power_failure(self.host.name)
-            if has_errors and disk.mirror is not None:
-                disk.mirror.keep_failed_writes()
+            if has_errors:
                 self.error_output[-1] = self.error_output[-1]._replace(end=output.size)
             if setting.causes_errors:
                 self.error_output.append(OutputRange(output.size, math.inf))

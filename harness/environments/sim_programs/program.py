@@ -120,15 +120,15 @@ class Program:
             self._channel.send((*self._host.clock.read_ns(), inputs))
             self._finish_step()
         elif self._continuation is not None:
-            due_ns, go_on = self._continuation
+            due_ns, action = self._continuation
             if time_ns < due_ns:
                 self._schedule_step(due_ns - time_ns)
             else:
                 self._is_suspended, self._continuation = False, None
-                go_on()
+                action()
 
-    def _continue_at(self, time_ns: int, go_on: Callable[[], None]) -> None:
-        self._is_suspended, self._continuation = True, (time_ns, go_on)
+    def _continue_at(self, time_ns: int, action: Callable[[], None]) -> None:
+        self._is_suspended, self._continuation = True, (time_ns, action)
         self._schedule_step(time_ns - self._loop.now_ns)
 
     def _finish_step(self, *timeout_s: float) -> None:
@@ -142,19 +142,30 @@ class Program:
         self._host.output.collect(self._loop.now_ns)
         if reply is SUSPENDED:
             return
-        monotonic_ns, timer_ns, wall_reads, monotonic_reads, outputs = reply
+        monotonic_ns, timer_ns, wall_reads, monotonic_reads, ending = reply
         if wall_reads or monotonic_reads:
             self._host.clock.count_reads(wall_reads, monotonic_reads)
-        # Each reading has advanced its clock. No process may get a message before the time at which it was sent.
-        end_ns = self._host.clock.find_true_time_ns(monotonic_ns)
-        if end_ns - self._loop.now_ns <= _MAX_CLOCK_LEAD_NS:
-            self._apply_outputs(outputs, timer_ns)
-        else:
-            self._continue_at(end_ns, partial(self._apply_outputs, outputs, timer_ns))
+        outputs = [*self._channel.take_outputs(), *([(monotonic_ns, *ending)] if ending else [])]
+        self._apply_outputs(outputs, monotonic_ns, partial(self._schedule_next_step, timer_ns))
 
-    def _apply_outputs(self, outputs: Sequence[tuple[Any, ...]], timer_ns: int | None) -> None:
-        for output in outputs:
-            self._apply_output(*output)
+    def _apply_outputs(self, outputs: Sequence[tuple[Any, ...]], monotonic_ns: int, then: Callable[[], None]) -> None:
+        """Apply outputs once the host's clock shows that time, and then make a call.
+
+        Each reading has advanced the program's clock, and no process may get a message before it was sent.
+        """
+
+        def apply() -> None:
+            for _, *output in outputs:
+                self._apply_output(*output)
+            then()
+
+        due_ns = self._host.clock.find_true_time_ns(monotonic_ns)
+        if due_ns - self._loop.now_ns <= _MAX_CLOCK_LEAD_NS:
+            apply()
+        else:
+            self._continue_at(due_ns, apply)
+
+    def _schedule_next_step(self, timer_ns: int | None) -> None:
         if self._inputs:
             self._schedule_step(self._draw_lateness_ns())
         elif timer_ns is not None:
@@ -212,12 +223,21 @@ class Program:
             mirror.before_synchronous_write(path)
 
     def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
-        def go_on(error: int) -> None:
+        """Suspend the step until the disk has finished. What the program has sent so far leaves before that."""
+
+        def finish(error: int) -> None:
+            self._channel.set_clock(self._server.clock_address, self._host.clock.read_ns()[0])
             answer(error)
             self._finish_step()
 
-        self._is_suspended = True
-        self._sync(path, lambda error: self._continue_at(self._loop.now_ns, partial(go_on, error)))
+        def begin() -> None:
+            self._is_suspended = True
+            self._sync(path, lambda error: self._continue_at(self._loop.now_ns, partial(finish, error)))
+
+        if outputs := self._channel.take_outputs():
+            self._apply_outputs(outputs, outputs[-1][0], begin)
+        else:
+            begin()
         return True
 
     def _sync(self, path: str | None, answer: Callable[[int], object]) -> None:

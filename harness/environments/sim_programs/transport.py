@@ -18,6 +18,7 @@ from splitbrain.harness.environments.base import Node, Pair
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.recording import CLIENTS
+from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import ANY_HOST, is_loopback
 
 Address = tuple[str, int]
 _Kind = Literal["syn", "syn-ack", "refusal", "data", "fin", "reset"]
@@ -25,7 +26,6 @@ _Kind = Literal["syn", "syn-ack", "refusal", "data", "fin", "reset"]
 _LATENCY_NS, _JITTER_NS = 150_000, 350_000
 _MAX_BURST_NS: Final = 2_000_000
 _FIRST_TIMEOUT_NS, _FIRST_SYN_TIMEOUT_NS, _MAX_TIMEOUT_NS = 200_000_000, 1_000_000_000, 120_000_000_000
-_ANY_HOST: Final = "0.0.0.0"
 
 
 class SocketOwner(Protocol):
@@ -54,6 +54,8 @@ class _End:
     def __init__(self, owner: SocketOwner | None, socket: int, link: Pair, local: Address, remote: Address) -> None:
         self.owner, self.socket, self.link, self.local, self.remote = owner, socket, link, local, remote
         self.peer: _End | None = None
+        self.listener: int | None = None
+        """At the server's end, the socket that accepts the connection."""
         self.sent_count = self.received_count = self.last_arrival_ns = 0
         self.early: dict[int, _Segment] = {}
         """The segments that have arrived before an earlier one."""
@@ -124,9 +126,12 @@ class Transport:
     def close(self, owner: SocketOwner, socket: int, is_reset: bool) -> None:
         if (end := self._ends[owner].pop(socket, None)) is not None:
             end.owner = None
-            if not end.received_count and end.socket > 0:  # it is still connecting, and resets whatever answers
+            if end.listener is None and not end.received_count:  # it is still connecting, and resets whatever answers
                 return
-            self._reset(end) if is_reset else self._send_fin(end)
+            if is_reset:
+                self._reset(end)
+            else:
+                self._send_fin(end)
 
     def close_all(self, owner: SocketOwner) -> None:
         """Close the sockets of a program that has ended, as the kernel of its host does."""
@@ -141,11 +146,11 @@ class Transport:
     # -- packets
 
     def _route(self, source: Node, host: str) -> Node | None:
-        return source if host.startswith("127.") or host == _ANY_HOST else self._nodes.get(host)
+        return source if is_loopback(host) else self._nodes.get(host)
 
     def _find_binding(self, node: Node, kind: int, address: Address) -> _Binding | None:
         binding = self._bindings.get((node, kind, address[1]))
-        return binding if binding is not None and binding.host in (_ANY_HOST, address[0]) else None
+        return binding if binding is not None and binding.host in (ANY_HOST, address[0]) else None
 
     def _send_packet(self, link: Pair, arrive: Callable[[Any], Any], packet: object, after_ns: int = 0) -> int:
         """Schedule a packet's arrival, and return its time. That is after `after_ns`, unless a burst is long."""
@@ -224,7 +229,7 @@ class Transport:
             self._deliver(end, ready)
 
     def _accept(self, client: _End) -> _End:
-        """Return the server's end of a new connection. The kernel accepts it even while the program is paused."""
+        """Return the server's end of a new connection. The kernel answers even while the program is paused."""
         source, node = client.link
         binding = self._find_binding(node, SOCK_STREAM, client.remote)
         self._accepted_count += 1
@@ -236,7 +241,7 @@ class Transport:
             end.is_reset = True
         else:
             self._ends[binding.owner][socket] = end
-            binding.owner.post("socket", "add_connection", binding.socket, socket, end.local, end.remote)
+            end.listener = binding.socket
             self._send(end, "syn-ack")
         return end
 
@@ -250,5 +255,7 @@ class Transport:
             self._reset(end)
         elif segment.kind == "syn-ack":
             end.post("complete_connection")
+            if (server := end.peer) is not None and server.owner is not None:  # only now can it accept the connection
+                server.owner.post("socket", "add_connection", server.listener, server.socket, end.remote, end.local)
         elif segment.kind == "data":
             end.post("receive_data", segment.data)

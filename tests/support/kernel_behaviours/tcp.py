@@ -5,6 +5,7 @@ import os
 import select
 import socket
 import stat
+import time
 from socket import IPPROTO_TCP, MSG_DONTWAIT, MSG_PEEK, MSG_WAITALL, SHUT_RD, SHUT_RDWR, SHUT_WR, SOL_SOCKET
 
 from observe import (
@@ -263,6 +264,17 @@ def sendfile():
     counts = client.sendfile(file, 2, 3), file.tell(), os.sendfile(client.fileno(), file.fileno(), 8, 9)
     client.close()
     return counts, read_to_end(server)
+
+
+@behaviour
+def a_blocked_reader_keeps_a_closed_socket_open():
+    client, server = connected()
+    client.settimeout(None)
+    reader = in_thread(client.recv, 4)
+    time.sleep(4 * SHORT_S)
+    client.close()
+    server.sendall(b"late")
+    return reader(), read_to_end(server)
 
 
 @behaviour

@@ -35,7 +35,7 @@ def fill_in(command, node):
 class Simulated:
     """A finished simulation of `source` on each node. `steer(environment)` runs once the nodes have started."""
 
-    def __init__(self, directory, source="", steer=None, nodes=1, seed=1, **tuning):
+    def __init__(self, directory, source="", steer=None, nodes=1, seed=1, startup_s=0, **tuning):
         keywords = {"tuning": {**tuning, "files": {"node.py": source, **tuning.get("files", {})}}}
         names, system = tuple(f"n{number + 1}" for number in range(nodes)), Scripted(**keywords)
         environment = ProgramEnvironment(names, print, system, f"{__file__}:Scripted", keywords, seed, True)
@@ -45,6 +45,8 @@ class Simulated:
 
         async def main():
             await environment.setup()
+            if startup_s:
+                await environment.sleep(startup_s)
             await environment.sync_baseline()
             self.result = await (steer or wait_for_exits)(environment)
             self.exits = {node: await environment.unexpected_exits(node) for node in names}

@@ -26,8 +26,7 @@ def _read_clock(clock: int) -> int:
         channel.require_node()
     scheduler.count_busy_work(1)
     scheduler.clock_reads[clock] += 1
-    scheduler.now_ns += _TICK_NS
-    return scheduler.now_ns
+    return scheduler.advance_clock(_TICK_NS)
 
 
 def _read_monotonic_ns() -> int:
@@ -52,7 +51,7 @@ def _read_by_id_ns(clock_id: int) -> int:
 
 def peek_wall_ns() -> int:
     """Return the wall time without advancing the clock."""
-    return scheduler.now_ns + scheduler.wall_offset_ns
+    return scheduler.advance_clock() + scheduler.wall_offset_ns
 
 
 def _sleep(seconds: float) -> None:

@@ -16,11 +16,11 @@ from typing import Any, Final
 
 from . import harness_channel as channel
 from . import scheduler
-from .protocol import FIRST_VIRTUAL_FD, HARNESS_SOCKET_ID, PLACEHOLDER_FD
+from .protocol import ANY_HOST, FIRST_VIRTUAL_FD, HARNESS_SOCKET_ID, PLACEHOLDER_FD, is_loopback
 
 Address = tuple[str, int]
 
-ANY_HOST, LOOPBACK = "0.0.0.0", "127.0.0.1"
+LOOPBACK: Final = "127.0.0.1"
 NEW, LISTENING, CONNECTING, CONNECTED, BROKEN = range(5)
 _EPHEMERAL_PORTS: Final = range(32768, 61000)
 
@@ -42,10 +42,6 @@ def build_error(number: int) -> OSError:
     return OSError(number, os.strerror(number))
 
 
-def is_loopback(host: str) -> bool:
-    return host.startswith("127.") or host == ANY_HOST
-
-
 def open_descriptor(target: Any) -> int:
     """Return the lowest free descriptor, as Linux does: some bugs need a number to be used again."""
     channel.require_node()
@@ -59,9 +55,13 @@ def close_descriptor(descriptor: int) -> None:
     """Close a virtual or a real descriptor."""
     close_for_real(descriptor)
     if (target := descriptors.pop(descriptor, None)) is not None:
-        target.references -= 1
-        if not target.references and not channel.is_forked_child:  # the parent still has it open
-            target.release()
+        drop_reference(target)
+
+
+def drop_reference(target: Any) -> None:
+    target.references -= 1
+    if not target.references and not channel.is_forked_child:  # the parent still has it open
+        target.release()
 
 
 class Endpoint:

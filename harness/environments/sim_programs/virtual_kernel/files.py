@@ -71,6 +71,8 @@ def _get_status(path: Any, *, dir_fd: int | None = None, follow_symlinks: bool =
     modified_ns = peek_wall_ns() if status.st_mtime_ns in _REAL_TIMES_NS else status.st_mtime_ns
     accessed_ns = modified_ns if status.st_atime_ns in _REAL_TIMES_NS else status.st_atime_ns
     if modified_ns != status.st_mtime_ns:
+        if not _belongs_to_node(path, dir_fd):
+            return status
         with suppress(OSError):
             _real["utime"](path, ns=(accessed_ns, modified_ns), **options)
     fields = {name: getattr(status, name) for name in ("st_blksize", "st_blocks", "st_rdev")}
@@ -78,6 +80,16 @@ def _get_status(path: Any, *, dir_fd: int | None = None, follow_symlinks: bool =
     for name, time_ns in times_ns.items():
         fields |= {name: time_ns / 1e9, f"{name}_ns": time_ns}
     return os.stat_result((*status[:7], *(time_ns // 10**9 for time_ns in times_ns.values())), fields)
+
+
+def _belongs_to_node(path: Any, dir_fd: int | None) -> bool:
+    """Return whether a file is in a node's directory. The user's own files may be on the same device."""
+    descriptor = _real["dup"](path) if isinstance(path, int) else _real["open"](path, os.O_PATH, dir_fd=dir_fd)
+    try:
+        real_path = _real["readlink"](f"/proc/self/fd/{descriptor}")
+    finally:
+        _real["close"](descriptor)
+    return bool(_hide_real_path(real_path) != real_path)
 
 
 def _hide_real_path(path: Any) -> Any:

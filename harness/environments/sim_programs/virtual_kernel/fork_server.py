@@ -76,7 +76,7 @@ def serve() -> NoReturn:
     _receive_descriptors(descriptor_socket, [protocol.ENVIRON_FD])
     _confine(descriptor_socket, filter_program, vdso_offsets)
     greenlet = _install_kernel(greenlet_directory)
-    channel.send((sys.version, sys.path))
+    channel.send((sys.version, sys.path, vdso.CLOCK_ADDRESS))
     while (request := channel.receive()) is not None:
         _preload(*request)
         channel.send(True)
@@ -92,7 +92,7 @@ def _confine(descriptor_socket: Any, filter_program: bytes, vdso_offsets: dict[s
     placeholder.close()
     peer.close()
     confinement.prepare()
-    vdso.set_monotonic_clock(scheduler.now_ns)
+    vdso.set_monotonic_clock(protocol.BOOT_NS)
     vdso.patch(vdso_offsets)
     listener = confinement.install_filter(filter_program)
     descriptor_socket.sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", listener))])
@@ -157,9 +157,8 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     processes.die_with_parent()
     gc.collect()  # it empties the free lists
     directories = range(protocol.FIRST_DIRECTORY_FD, protocol.FIRST_VIRTUAL_FD)
-    _receive_descriptors(
-        descriptor_socket, [protocol.CHANNEL_FD, protocol.TRACEBACK_FD, protocol.ENVIRON_FD, 1, *directories]
-    )
+    own = protocol.CHANNEL_FD, protocol.TRACEBACK_FD, protocol.OUTPUTS_FD, protocol.ENVIRON_FD
+    _receive_descriptors(descriptor_socket, [*own, 1, *directories])
     descriptor_socket.close()
     _real["dup2"](1, 2)
     channel.real_pid, sys.dont_write_bytecode = channel.get_real_pid(), True

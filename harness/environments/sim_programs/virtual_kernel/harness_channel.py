@@ -8,13 +8,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NoReturn
 
-from .protocol import CHANNEL_FD, receive_message, send_message
+from .protocol import CHANNEL_FD, OUTPUTS_FD, encode_output, receive_message, send_message
 
 # Bound before `os` is patched.
 _write, _read = partial(os.write, CHANNEL_FD), partial(os.read, CHANNEL_FD)
+_write_output = partial(os.write, OUTPUTS_FD)
 exit_for_real, get_real_pid = os._exit, os.getpid
 
-outputs: list[tuple[Any, ...]] = []
 get_monotonic_ns: Callable[[], int] = int
 """The scheduler replaces it."""
 real_pid = 0
@@ -40,7 +40,7 @@ def emit(*output: object) -> None:
     """Add an output to the current step."""
     if is_forked_child:
         refuse("a forked process uses a socket")
-    outputs.append(output)
+    _write_output(encode_output(get_monotonic_ns(), output))
 
 
 def require_node() -> None:
@@ -72,5 +72,5 @@ def refuse(reason: str, stack: list[tuple[str, int]] | None = None) -> NoReturn:
 
 
 def _end_with(*output: object) -> NoReturn:
-    send((get_monotonic_ns(), None, 0, 0, [*outputs, output]))
+    send((get_monotonic_ns(), None, 0, 0, output))
     exit_for_real(0)

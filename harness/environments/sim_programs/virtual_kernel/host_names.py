@@ -8,7 +8,8 @@ from _socket import AF_INET, SOCK_DGRAM, SOCK_STREAM
 from typing import Any
 
 from . import harness_channel as channel
-from .endpoints import ANY_HOST, LOOPBACK, Address
+from .endpoints import LOOPBACK, Address
+from .protocol import ANY_HOST
 
 _own_name = "localhost"
 _addresses = {"localhost": LOOPBACK, "": ANY_HOST, "<broadcast>": "255.255.255.255"}

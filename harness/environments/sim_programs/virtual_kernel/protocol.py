@@ -1,8 +1,9 @@
 """What the harness and a simulated process agree on: the time, descriptor numbers, and how messages are framed.
 
 In each step, the harness sends `(monotonic_ns, wall_offset_ns, inputs)`. The process runs until all of its threads are
-blocked, and replies `(monotonic_ns, next_timer_ns, wall_reads, monotonic_reads, outputs)`. An input or an output is a
-tuple that begins with its kind.
+blocked, and replies `(monotonic_ns, next_timer_ns, wall_reads, monotonic_reads, ending)`. An input or an output is a
+tuple that begins with its kind. `ending` is None, or the output that ends the process. All other outputs are written to
+`OUTPUTS_FD` at once, so that the harness also finds them while C code waits for a sync in the middle of a step.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ CHANNEL_FD: Final = 297
 TRACEBACK_FD: Final = 298
 ENVIRON_FD: Final = 299
 """A file with the inherited environment variables."""
+OUTPUTS_FD: Final = 300
 FIRST_DIRECTORY_FD: Final = 301
 """The directory of each node is open in every process, at consecutive numbers."""
 FIRST_VIRTUAL_FD: Final = 512
@@ -40,6 +42,9 @@ TRACEBACK_SIGNAL: Final = 64
 HARNESS_SOCKET_ID: Final = 0
 """The datagram socket at `FIRST_VIRTUAL_FD` that connects the adapter's process to the harness."""
 
+ANY_HOST: Final = "0.0.0.0"
+
+_LENGTH_BYTES: Final = 4
 _CHUNK_BYTES: Final = 60_000
 _MARSHAL_VERSION: Final = 2
 """Later versions depend on reference counts, and so on the state of the sender."""
@@ -60,3 +65,21 @@ def receive_message(read: Callable[[int], bytes]) -> Any:
         if len(chunk) <= _CHUNK_BYTES:
             return marshal.loads(b"".join(chunks))
     raise EOFError
+
+
+def encode_output(monotonic_ns: int, output: tuple[Any, ...]) -> bytes:
+    data = marshal.dumps((monotonic_ns, *output), _MARSHAL_VERSION)
+    return len(data).to_bytes(_LENGTH_BYTES) + data
+
+
+def decode_outputs(data: bytes) -> list[tuple[Any, ...]]:
+    outputs, end = [], 0
+    while end < len(data):
+        start = end + _LENGTH_BYTES
+        end = start + int.from_bytes(data[end:start])
+        outputs.append(marshal.loads(data[start:end]))
+    return outputs
+
+
+def is_loopback(host: str) -> bool:
+    return host.startswith("127.") or host == ANY_HOST

@@ -43,8 +43,7 @@ class Thread:
 
 main_thread = current = Thread(MAIN_THREAD_ID)
 threads = {MAIN_THREAD_ID: main_thread}
-now_ns = BOOT_NS
-"""The monotonic clock."""
+_now_ns = BOOT_NS
 wall_offset_ns = EPOCH_NS - BOOT_NS
 clock_reads = [0, 0]
 """How often the wall clock and the monotonic clock were read in this step."""
@@ -143,23 +142,30 @@ def count_busy_work(cost: int) -> None:
     thread.busy_work += cost
     if thread.busy_work > _BUSY_WORK_LIMIT and _hub is not None and not channel.is_forked_child:
         nap_ns = thread.nap_ns
-        wait_in(_napping, now_ns + nap_ns)
+        wait_in(_napping, advance_clock() + nap_ns)
         thread.nap_ns = min(2 * nap_ns, _MAX_NAP_NS)
 
 
+def advance_clock(by_ns: int = 0) -> int:
+    """Return the monotonic time, after adding to it. Within a step, it also advances while C code waits for a sync."""
+    global _now_ns
+    _now_ns = max(_now_ns, vdso.get_monotonic_clock()) + by_ns
+    return _now_ns
+
+
 def compute_deadline(timeout_s: float | None) -> int | None:
-    return None if timeout_s is None else now_ns + int(timeout_s * 1e9)
+    return None if timeout_s is None else advance_clock() + int(timeout_s * 1e9)
 
 
 def has_passed(deadline_ns: int | None) -> bool:
-    return deadline_ns is not None and now_ns >= deadline_ns
+    return deadline_ns is not None and advance_clock() >= deadline_ns
 
 
 def run_steps(main: Callable[[], object], seed: int, greenlet_module: Any) -> NoReturn:
     """Start the main thread, and take a step whenever the harness asks for one."""
     global _hub, _random, _greenlet_module
     _hub, _random, _greenlet_module = greenlet_module.getcurrent(), Random(seed).random, greenlet_module
-    channel.get_monotonic_ns = lambda: now_ns
+    channel.get_monotonic_ns = advance_clock
     spawn(main, main_thread)
     # Collections at fixed steps, unlike those of CPython, do not depend on how much a program allocates or prints.
     gc.set_threshold(0)
@@ -176,9 +182,9 @@ def run_steps(main: Callable[[], object], seed: int, greenlet_module: Any) -> No
 
 
 def _begin_step(time_ns: int, offset_ns: int, inputs: list[tuple[Any, ...]]) -> None:
-    global now_ns, wall_offset_ns
-    now_ns, wall_offset_ns = max(now_ns, time_ns), offset_ns
-    vdso.set_monotonic_clock(now_ns)
+    global wall_offset_ns
+    wall_offset_ns = offset_ns
+    vdso.set_monotonic_clock(max(advance_clock(), time_ns))
     for kind, *arguments in inputs:
         input_handlers[kind](*arguments)
     for thread in _napping if inputs else ():
@@ -215,6 +221,5 @@ def _end_step() -> None:
         channel.refuse("C code starts another process")
     while _timers and _timers[0][2].wait_number != _timers[0][1]:
         heappop(_timers)
-    channel.send((now_ns, _timers[0][0] if _timers else None, *clock_reads, channel.outputs))
-    channel.outputs.clear()
+    channel.send((advance_clock(), _timers[0][0] if _timers else None, *clock_reads, None))
     clock_reads[:] = 0, 0

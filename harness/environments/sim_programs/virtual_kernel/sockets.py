@@ -8,9 +8,9 @@ import operator
 import os
 import struct
 from _socket import AF_INET, AF_UNIX, MSG_DONTWAIT, MSG_PEEK, MSG_WAITALL, SOCK_DGRAM, SOCK_STREAM, SOL_SOCKET
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from select import POLLERR, POLLHUP, POLLIN, POLLOUT
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from . import endpoints, host_names, scheduler
 from . import harness_channel as channel
@@ -21,7 +21,25 @@ _BUFFER_BYTES: Final = 212_992
 _TYPE_FLAGS: Final = _socket.SOCK_NONBLOCK | _socket.SOCK_CLOEXEC
 _INT, _LINGER = struct.Struct("i"), struct.Struct("ii")
 
+_T = TypeVar("_T")
+
 default_timeout_s: float | None = None
+
+
+def _keep_open(method: Callable[..., _T]) -> Callable[..., _T]:
+    """Keep the socket open until a blocking method returns, as Linux does if another thread closes it meanwhile."""
+
+    def call(socket: Socket, *arguments: Any) -> _T:
+        endpoint = socket._require_open()
+        if not endpoint.references:  # `os.close` has closed its descriptor
+            raise build_error(errno.EBADF)
+        endpoint.references += 1
+        try:
+            return method(socket, *arguments)
+        finally:
+            endpoints.drop_reference(endpoint)
+
+    return call
 
 
 class Socket:
@@ -94,7 +112,7 @@ class Socket:
             if scheduler.has_passed(deadline_ns):
                 raise TimeoutError("timed out")
             scheduler.wait_in(endpoint.waiters, deadline_ns)
-        return endpoint
+        return self._require_open() if self._timeout_s else endpoint  # with a timeout, CPython makes a second call
 
     # -- descriptors and options
 
@@ -180,12 +198,14 @@ class Socket:
     def listen(self, backlog: int = 0) -> None:
         self._require_open().listen()
 
+    @_keep_open
     def _accept(self) -> tuple[int, Address]:
         if self._require_open().state != LISTENING or self._wait_for(POLLIN).state != LISTENING:
             raise build_error(errno.EINVAL if self._endpoint.kind == SOCK_STREAM else errno.EOPNOTSUPP)
         connection = self._endpoint.queue.popleft()
         return endpoints.open_descriptor(connection), connection.remote
 
+    @_keep_open
     def connect(self, address: object) -> None:
         endpoint, destination = self._require_open(), self._parse_address(address)
         if endpoint.state == BROKEN:
@@ -272,6 +292,7 @@ class Socket:
 
     # -- receiving
 
+    @_keep_open
     def recvmsg(self, size: int, ancillary_size: int = 0, flags: int = 0) -> tuple[bytes, list[Any], int, Any]:
         endpoint = self._require_open()
         if size < 0:

@@ -19,6 +19,14 @@ _CALL_NUMBERS: Final = {"clock_gettime": 228, "gettimeofday": 96, "time": 201, "
 _monotonic = (ctypes.c_long * 2)()
 _stubs: list[mmap.mmap] = []
 
+CLOCK_ADDRESS: Final = ctypes.addressof(_monotonic)
+"""Where the harness writes the monotonic time when it answers a sync of C code."""
+
+
+def get_monotonic_clock() -> int:
+    time_ns: int = _monotonic[0] * 10**9 + _monotonic[1]
+    return time_ns
+
 
 def set_monotonic_clock(time_ns: int) -> None:
     _monotonic[0], _monotonic[1] = divmod(time_ns, 10**9)
@@ -35,7 +43,7 @@ def _assemble_clock_gettime() -> bytes:
         b"\x83\xff\x01",  # cmp edi, CLOCK_MONOTONIC
         b"\x74" + bytes([len(fallback)]),  # je past the fallback
         fallback,
-        b"\x48\xb8" + struct.pack("=Q", ctypes.addressof(_monotonic)),  # mov rax, address
+        b"\x48\xb8" + struct.pack("=Q", CLOCK_ADDRESS),  # mov rax, address
         b"\x0f\x10\x00",  # movups xmm0, [rax]
         b"\x0f\x11\x06",  # movups [rsi], xmm0
         b"\x31\xc0\xc3",  # xor eax, eax; ret

@@ -9,6 +9,8 @@ import textwrap
 import pytest
 
 from splitbrain import simulate
+from splitbrain.harness.environments.sim_programs import environment as program_environment
+from splitbrain.harness.environments.sim_programs.lockstep import Channel
 from splitbrain.harness.environments.sim_programs.server_pool import close_idle_servers
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -170,3 +172,31 @@ def test_a_failure_says_whether_it_repeats(tmp_path):
     assert "unrepeatable" not in inside.reason
     assert outside.reason.endswith(f"had another digest, and a node keeps state in {tmp_path / 'log'}")
     assert json.loads(inside.artefact.read_text())["versions"]["python"] == sys.version.split()[0]
+
+
+def test_an_interrupt_at_any_wait_does_not_affect_the_next_run(tmp_path, monkeypatch):
+    source, receive, remaining = "import os, random; print(random.random(), os.urandom(4))", Channel.receive, [0]
+
+    def receive_or_interrupt(*arguments):
+        remaining[0] -= 1
+        if not remaining[0]:
+            raise KeyboardInterrupt
+        return receive(*arguments)
+
+    expected = Simulated(tmp_path, source).lines()
+    monkeypatch.setattr(Channel, "receive", receive_or_interrupt)
+    Simulated(tmp_path, source)
+    waits = -remaining[0]
+    for count in (1, 2, waits - 4, waits - 3, waits - 1):  # forks, starts and kills
+        remaining[0] = count
+        with pytest.raises(KeyboardInterrupt):
+            Simulated(tmp_path, source)
+        assert Simulated(tmp_path, source).lines() == expected
+
+
+def test_looking_at_a_file_outside_the_nodes_does_not_change_its_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(program_environment, "_MEMORY_DIRECTORY", str(tmp_path))
+    (own := tmp_path / "own").touch()
+    before_ns = own.stat().st_mtime_ns
+    assert Simulated(tmp_path / "run", f"import os; print(os.path.exists('{own}'))").lines() == ["True"]
+    assert own.stat().st_mtime_ns == before_ns

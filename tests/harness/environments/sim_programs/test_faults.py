@@ -198,3 +198,11 @@ def test_custom_faults_and_checks_run_unless_they_need_a_process(tmp_path):
         UsageError, match=r"the custom fault shell cannot be simulated: .*custom.py:13\); use --env local"
     ):
         simulate(nemesis="shell", **options)
+
+
+def test_a_server_does_not_accept_a_connection_whose_handshake_cannot_finish(tmp_path):
+    deaf_client = (0, lambda environment: environment.cut({"n2": frozenset({"n1"})}))
+    source = STREAM.replace("    for line in", "    print('accepted')\n    for line in")
+    run = Simulated(tmp_path, source, at_times(deaf_client, (2, lambda environment: environment.cut({}))), nodes=2)
+    time_s, text = run.timed_lines()[0]
+    assert (round(time_s), text) == (3, "accepted")

@@ -32,7 +32,7 @@ def sync_directory(): os.fsync(os.open(".", os.O_RDONLY))
 """
 
 
-def lose_power(directory, source, after_s=0.5, **setting):
+def lose_power(directory, source, after_s=0.5, startup_s=0, **setting):
     """Run the source, cut the power, and return the files that the restarted node finds."""
 
     async def steer(environment):
@@ -42,7 +42,9 @@ def lose_power(directory, source, after_s=0.5, **setting):
         await environment.start("n1")
         await environment.sleep(0.1)
 
-    return json.loads(Simulated(directory, f"{PROLOGUE}{source}\ntime.sleep(1000)", steer).lines()[-1])
+    return json.loads(
+        Simulated(directory, f"{PROLOGUE}{source}\ntime.sleep(1000)", steer, startup_s=startup_s).lines()[-1]
+    )
 
 
 SYNCED = """
@@ -70,6 +72,68 @@ write("unsynced", "lost", "a"); write("fsync", "lost", "a"); mapping[:] = b"lost
 def test_every_way_to_sync_keeps_the_data(tmp_path, posix):
     names = ["fsync", "fdatasync", "c", "mapped", "moved", "child", "O_SYNC", "O_DSYNC", "closed", "RWF"]
     assert lose_power(tmp_path, SYNCED, posix=posix) == {**dict.fromkeys(names, "kept"), "unsynced": ""}
+
+
+SYNCHRONOUS = """
+def open_synchronous(name): return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_SYNC)
+early = open_synchronous("early"); time.sleep(0.3)
+write("repeated", "lost", sync=True); write("first", ""); write("second", ""); sync_directory()
+write("repeated", "kept", "r+"); time.sleep(1.2)
+renamed, moved = open_synchronous("temporary"), open_synchronous("../outside")
+os.rename("../outside", "moved"); os.rename("temporary", "renamed"); os.write(renamed, b"kept"); sync_directory()
+if os.fork() == 0:
+    for fd in [open_synchronous("first"), open_synchronous("second")]: os.write(fd, b"kept")
+    os._exit(0)
+for fd in (early, moved, open_synchronous("repeated")): os.write(fd, b"kept")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("posix", [False, True])
+def test_synchronous_writes_are_kept_wherever_and_whenever_the_file_was_opened(tmp_path, posix):
+    names = ["early", "repeated", "first", "second", "renamed", "moved"]
+    assert lose_power(tmp_path, SYNCHRONOUS, after_s=2, startup_s=0.2, posix=posix) == dict.fromkeys(names, "kept")
+
+
+@pytest.mark.slow
+def test_a_program_may_recover_from_a_failed_sync_by_writing_again(tmp_path):
+    source = """
+fd = os.open("log", os.O_WRONLY | os.O_CREAT); sync_directory(); time.sleep(0.5)
+while os.pwrite(fd, b"kept", 0) and ctypes.CDLL(None).fsync(fd): time.sleep(0.3)
+time.sleep(1000)
+"""
+
+    async def steer(environment):
+        await environment.sleep(0.2)
+        for sync_error in (True, False):
+            await environment.set_disk("n1", DiskSetting(sync_error=sync_error, volatile=True, posix=True))
+            await environment.sleep(1)
+        await environment.set_disk("n1", DiskSetting())
+        await environment.start("n1")
+        await environment.sleep(0.1)
+
+    assert json.loads(Simulated(tmp_path, PROLOGUE + source, steer).lines()[-1]) == {"log": "kept"}
+
+
+@pytest.mark.slow
+def test_time_passes_and_earlier_messages_arrive_while_c_code_syncs(tmp_path):
+    source = """
+import ctypes, os, socket, time
+udp = socket.socket(type=socket.SOCK_DGRAM); udp.bind(("", 1))
+if socket.gethostname() == "n2":
+    while True: print(udp.recv(9).decode())
+time.sleep(1); udp.sendto(b"before", ("n2", 1)); start = time.monotonic()
+ctypes.CDLL(None).fsync(os.open("data/file", os.O_WRONLY | os.O_CREAT))
+udp.sendto(b"took %d" % (time.monotonic() - start), ("n2", 1))
+time.sleep(3); udp.sendto(b"slept", ("n2", 1))
+"""
+
+    async def steer(environment):
+        await environment.set_disk("n1", DiskSetting(sync_delay_ms=2000))
+        await environment.sleep(10)
+
+    lines = Simulated(tmp_path, source, steer, nodes=2).timed_lines("n2")
+    assert [(round(time_s), text) for time_s, text in lines] == [(1, "before"), (3, "took 2"), (6, "slept")]
 
 
 @pytest.mark.slow
@@ -144,7 +208,7 @@ def read_tree(root):
 def test_a_synced_file_survives_whatever_happens_to_the_others(earlier, later, torn, posix, random):
     with tempfile.TemporaryDirectory() as scratch:
         (root := Path(scratch, "data")).mkdir()
-        mirror = DiskMirror(root, Path(scratch, "mirror"), lambda: 0.0, lambda file_id: 0)
+        mirror = DiskMirror(root, Path(scratch, "mirror"), lambda: 0.0, lambda file_id: [])
         for steps, prefix in ((earlier, root), (later, root / "later")):
             if prefix != root:
                 perform(mirror, root, "mkdir", "later")
