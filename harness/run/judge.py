@@ -98,10 +98,9 @@ def judge(
     cluster_checks = _check_cluster(test, findings, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
-    traces = findings.traces
     checks = {
         "linearizable": check_history(test, events, _list_main_phase_ends(test, findings), on_violation),
-        **({"invariants": check_raft_invariants(traces, test.nodes, findings.origin)} if traces is not None else {}),
+        **_check_traces(test, findings),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, findings, faults),
         "stats": check_stats(test, events, findings.blocking),
@@ -140,6 +139,12 @@ def judge(
         rounds=findings.rounds or UNSET,
         ended_early=UNSET if findings.ended_early_ns is None else findings.ended_early_ns / 1e9,
     )
+
+
+def _check_traces(test: Test, findings: Findings) -> dict[str, Check]:
+    if findings.traces is None:
+        return {}
+    return {"invariants": check_raft_invariants(findings.traces, test.nodes, findings.origin)}
 
 
 def _list_main_phase_ends(test: Test, findings: Findings) -> Sequence[int]:

@@ -32,6 +32,9 @@ class Machines:
     async def on_all(self, nodes, action):
         return {node: await action(node) for node in nodes}
 
+    async def call_adapter(self, function, *arguments):
+        return await function(*arguments)
+
     async def is_running(self, node):
         return node not in self.ended
 

@@ -54,7 +54,7 @@ def test_each_kind_of_step_is_parsed():
         (["start kill:leader:lasting", "start pause:one:lasting"], "only one of kill, pause can be lasting"),
         (["start kill", "stop kill", "start kill:leader:lasting"], "cannot be lasting"),
         (["wait up to 1s for any to log /(/"], "the pattern is not a regular expression"),
-        (["wait up to 1s for any to log /x/"], "simulated nodes write no logs"),
+        (["wait up to 1s for any to log /x/"], "the simulated Raft writes no logs"),
     ],
 )
 def test_a_wrong_step_is_named(steps, message):

@@ -164,6 +164,8 @@ def test_clocks_jump_and_drift_in_both_directions():
 class RecordingEnvironment:
     """An environment that only remembers what it was told to do."""
 
+    has_processes = False
+
     def __init__(self):
         self.done = []
 

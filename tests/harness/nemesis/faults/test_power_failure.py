@@ -11,7 +11,7 @@ from splitbrain.harness.nemesis.faults.disk import FaultyDisks
 
 
 class RecordingNodes:
-    is_simulated = False
+    has_processes = True
 
     def __init__(self):
         self.steps = []
