@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from .measurement_types import CRASH_SIGNALS, ProcessExit
-from .pid_file_process import Process
+from .pid_file_process import Process, wait_until
 from .procfs import ProcessState, descendants, read_process_state
 
 _SUPERVISOR_SCRIPT = Path(__file__).with_name("node_supervisor.py")
@@ -71,6 +71,9 @@ class NodeProcess(Process):
                 file.write(f"{state.pid}\n")
         self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
+
+    def wait_for_exit_records(self, deadline_s: float) -> None:
+        """After `kill`, wait until nothing writes to the node's directory any more. Raises `ProcessError`."""
 
     def record_listeners(self, pids: Iterable[int]) -> None:
         """Add to `listener_pids`, so that the death of a daemon counts as an exit of the node."""
@@ -157,6 +160,9 @@ class NodeTree(NodeProcess):
         if "error" in reply:
             raise OSError(*reply["error"])
         self._write_pid_file(reply["pid"])
+
+    def wait_for_exit_records(self, deadline_s: float) -> None:
+        wait_until("the node's supervisor did not exit", lambda: self._supervisor.state() is None, deadline_s)
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         """Return the recorded exits of the command, and of orphans in `listener_pids` that a signal killed.

@@ -44,6 +44,10 @@ class RoleTrees(NodeProcess):
         for tree in self.roles.values():
             tree.record_intended_exit()
 
+    def wait_for_exit_records(self, deadline_s: float) -> None:
+        for tree in self.roles.values():
+            tree.wait_for_exit_records(deadline_s)
+
     def has_exited_unexpectedly(self) -> bool:
         return any(tree.has_exited_unexpectedly() for tree in self.roles.values())
 

@@ -161,6 +161,7 @@ class Agent:
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
         self._layers.remove()
+        self._node.wait_for_exit_records(_DEADLINE_S)  # a new file would keep the directory from being removed
         shorten_log(self._directory / _LOG_FILE)
 
     # -- commands

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.node_process import NodeTree, decode_exit_status
-from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, read_log, shorten_log
+from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, lock_log, read_log, shorten_log
+from splitbrain.harness.agent.pid_file_process import ProcessError
 from splitbrain.harness.agent.procfs import read_process_state
 from support.waiting import eventually
 
@@ -136,6 +137,17 @@ def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node
     assert eventually("it has ended", node.unexpected_exits, DEADLINE_S) == [
         decode_exit_status(state.pid, -signal.SIGKILL)
     ]
+
+
+def test_waiting_for_the_exit_records_lasts_until_the_supervisor_has_written_them(node, tmp_path):
+    start(node, "exec sleep 600")
+    with (tmp_path / "node.log").open() as log:
+        lock_log(log.fileno(), is_exclusive=True)  # the supervisor needs this lock to record an exit
+        node.kill(DEADLINE_S)
+        with pytest.raises(ProcessError, match="supervisor did not exit"):
+            node.wait_for_exit_records(0.05)
+    node.wait_for_exit_records(DEADLINE_S)
+    assert (tmp_path / "ends").read_text().endswith(" -9\n")
 
 
 def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
