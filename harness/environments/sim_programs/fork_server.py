@@ -172,7 +172,10 @@ class ForkServer:
         return True
 
     def finish_preloading(self) -> None:
+        """Have the server fork once in vain: the first round of its loop allocates memory, and later ones do not."""
         self._request(None, self._handler)
+        os.kill(pid := self._request(0, self._handler), signal.SIGKILL)
+        self._request(pid, self._handler)
 
     def fork(self, descriptors: Sequence[int], handler: CallHandler) -> Channel:
         """Return the channel to a new process. It gets its environment file, its log and the nodes' directories."""

@@ -1,7 +1,8 @@
 """Choose the modules that a fork server imports for a program, so that the program starts in milliseconds.
 
 These are the installed modules that the program imports unconditionally. The user's own modules are never preloaded,
-since they may be edited between two runs. The choice depends only on the source, so it is the same in every run.
+since they may be edited between two runs. Nor is any library if the program changes `sys.path`, since it may want
+another copy of one. The choice depends only on the source, so it is the same in every run.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Final
 
 _INSTALLED_DIRECTORY: Final = r"/(site|dist)-packages/?$"
 _MAX_SCANNED_FILES: Final = 500
+_SEARCH_PATH_USE: Final = rb"\bsys\.(meta_)?path\b|\baddsitedir\b|\bfrom sys import .*\bpath\b"
 
 
 def find_preloads(arguments: Sequence[str], directory: Path, search_path: Sequence[str]) -> tuple[str, ...]:
@@ -50,6 +52,8 @@ def find_installed_imports(sources: Iterable[tuple[Path, str]], search_path: Seq
                 names[name] = None
             elif (file := _find_file(name, search_path)) is not None and file not in scanned:
                 pending[file] = name if file.name == "__init__.py" else name.rpartition(".")[0]
+    if any(re.search(_SEARCH_PATH_USE, _read_source(path)) for path in scanned):
+        return tuple(name for name in names if name.partition(".")[0] in ("splitbrain", *sys.stdlib_module_names))
     return tuple(names)
 
 
@@ -69,10 +73,17 @@ def _find_file(module: str, search_path: Sequence[str]) -> Path | None:
     return next(filter(Path.is_file, paths), None)
 
 
+def _read_source(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:  # the program will report it
+        return b""
+
+
 def _list_imports(path: Path, package: str) -> Sequence[str]:
     try:
-        return _parse_imports(path.read_bytes(), package)
-    except (OSError, SyntaxError, ValueError):  # the program will report it
+        return _parse_imports(_read_source(path), package)
+    except (SyntaxError, ValueError):  # the program will report it
         return ()
 
 

@@ -26,6 +26,7 @@ from . import (
     files,
     host_names,
     polling,
+    preloaded_modules,
     processes,
     program,
     protocol,
@@ -45,26 +46,6 @@ _RealSocket, _create_real_pair = _socket.socket, _socket.socketpair
 _real = dict(vars(os))
 
 
-class _NodeArguments(list[str]):
-    """Stands in for `sys.argv`, which a module that is imported for all nodes must not read."""
-
-    def __getitem__(self, index: Any) -> Any:
-        channel.require_node()
-        return super().__getitem__(index)
-
-    def __iter__(self) -> Any:
-        channel.require_node()
-        return super().__iter__()
-
-    def __len__(self) -> int:
-        channel.require_node()
-        return super().__len__()
-
-    def __contains__(self, word: object) -> bool:
-        channel.require_node()
-        return False
-
-
 def serve() -> NoReturn:
     """Set up the process, import what the harness asks for, and then fork on request."""
     for old, new in ((0, protocol.CHANNEL_FD), (1, _DESCRIPTOR_SOCKET)):
@@ -78,7 +59,7 @@ def serve() -> NoReturn:
     greenlet = _install_kernel(greenlet_directory)
     channel.send((sys.version, sys.path, vdso.CLOCK_ADDRESS))
     while (request := channel.receive()) is not None:
-        _preload(*request)
+        preloaded_modules.preload(*request)
         channel.send(True)
     gc.collect()
     gc.freeze()
@@ -111,22 +92,9 @@ def _install_kernel(greenlet_directory: str) -> ModuleType:
     import_module(f"{__package__}.library_patches").install()
     for name in _COMMON_MODULES:
         import_module(name)
-    sys.argv = _NodeArguments([""])
+    preloaded_modules.install()
+    scheduler.idle_checks.append(preloaded_modules.check_search_path)
     return greenlet
-
-
-def _preload(name: str, is_trusted: bool) -> None:
-    """Import a module for all nodes. Exit if that fails or depends on the node, since an import cannot be undone."""
-    get_random_state = sys.modules["random"].getstate
-    random_state, channel.is_preloading = get_random_state(), not is_trusted
-    try:
-        import_module(name)
-    except BaseException as error:  # noqa: BLE001 - each node will report it
-        if not (isinstance(error, ModuleNotFoundError) and error.name == name):  # an attribute, and not a module
-            channel.exit_for_real(0)
-    if get_random_state() != random_state:
-        channel.require_node()
-    channel.is_preloading = False
 
 
 def _fork_on_request(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
@@ -136,7 +104,7 @@ def _fork_on_request(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     addresses.
     """
     while True:
-        if pid := channel.receive():
+        if pid := channel.receive_number():
             channel.send(processes.wait_for_real(pid, 0)[1])
         elif pid := processes.fork_for_real():
             channel.send(pid)

@@ -6,9 +6,11 @@ import os
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 from .protocol import CHANNEL_FD, OUTPUTS_FD, encode_output, receive_message, send_message
+
+_MAX_NUMBER_BYTES: Final = 16
 
 # Bound before `os` is patched.
 _write, _read = partial(os.write, CHANNEL_FD), partial(os.read, CHANNEL_FD)
@@ -28,10 +30,19 @@ def send(message: object) -> None:
     send_message(_write, message)
 
 
-def receive() -> Any:
+def receive_number() -> Any:
+    """Receive into a buffer so small that Python does not call `malloc`, whose free lists would change."""
+    return receive(_read_number)
+
+
+def _read_number(size: int) -> bytes:
+    return _read(_MAX_NUMBER_BYTES)
+
+
+def receive(read: Callable[[int], bytes] = _read) -> Any:
     """Wait for the next message. Exit if the harness is gone."""
     try:
-        return receive_message(_read)
+        return receive_message(read)
     except (EOFError, ConnectionError):
         exit_for_real(0)
 

@@ -91,6 +91,7 @@ def install() -> None:
         "getppid": lambda: _parent_pid,
         "urandom": _draw_bytes,
         "getrandom": _draw_bytes,
+        "getloadavg": lambda: (0.0, 0.0, 0.0),
         "cpu_count": lambda: _CPU_COUNT,
         "sched_getaffinity": lambda pid: set(range(_CPU_COUNT)),
     }

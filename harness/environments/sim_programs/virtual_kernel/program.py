@@ -13,6 +13,7 @@ from types import ModuleType
 from typing import NoReturn
 
 from . import harness_channel as channel
+from . import preloaded_modules
 
 
 def run(arguments: list[str], search_path: list[str]) -> NoReturn:
@@ -30,6 +31,7 @@ def run(arguments: list[str], search_path: list[str]) -> NoReturn:
     except BaseException as error:  # noqa: BLE001 - it is reported as `python` would
         _report(error)
         status = 1
+    preloaded_modules.check_search_path()
     with suppress(BaseException):
         vars(threading)["_shutdown"]()
     atexit._run_exitfuncs()
@@ -43,19 +45,19 @@ def _execute(arguments: list[str]) -> None:
     main = sys.modules["__main__"] = ModuleType("__main__")
     vars(main)["__builtins__"] = builtins
     if arguments[0] == "-m":
-        sys.argv = ["-m", *arguments[2:]]
+        sys.argv[:] = ["-m", *arguments[2:]]
         _add_first_directory(os.getcwd())
         vars(runpy)["_run_module_as_main"](arguments[1])
     elif arguments[0] == "-c":
-        sys.argv = ["-c", *arguments[2:]]
+        sys.argv[:] = ["-c", *arguments[2:]]
         _add_first_directory("")
         exec(compile(arguments[1], "<string>", "exec", dont_inherit=True), vars(main))
     elif os.path.isdir(arguments[0]) or arguments[0].endswith((".zip", ".pyz")):
-        sys.argv = arguments
+        sys.argv[:] = arguments
         sys.path.insert(0, os.path.abspath(arguments[0]))
         vars(runpy)["_run_module_as_main"]("__main__", alter_argv=False)
     else:
-        sys.argv, main.__file__ = arguments, os.path.abspath(arguments[0])
+        sys.argv[:], main.__file__ = arguments, os.path.abspath(arguments[0])
         _add_first_directory(os.path.dirname(os.path.realpath(arguments[0])))
         with open(arguments[0], "rb") as file:
             source = file.read()

@@ -68,6 +68,13 @@ def test_all_that_a_program_observes_repeats_and_depends_on_the_seed(tmp_path, m
     assert first["now"].startswith("2025-01-01 00:00:02.5")
 
 
+def test_objects_of_any_size_have_the_same_addresses_in_the_first_and_in_later_processes(tmp_path):
+    source = "for size in range(0, 1200, 16): print(size, hash(tuple(map(id, [bytes(size) for _ in range(300)]))))"
+    close_idle_servers()
+    first, *later = [Simulated(tmp_path, source).lines() for _ in range(4)]
+    assert later == [first] * 3
+
+
 TALKER = """
 import asyncio, logging, random, socket, threading, time
 logging.basicConfig(level=logging.INFO)
