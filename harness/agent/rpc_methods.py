@@ -316,6 +316,7 @@ class Agent:
     def write(self, name: str, text: str) -> None:
         """Replace a file in the node's directory atomically."""
         path = self._directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
         temporary = path.with_name(path.name + ".new")
         temporary.write_text(text, encoding="utf-8")
         temporary.replace(path)

@@ -86,7 +86,8 @@ async def _diagnose_startup(fixture: Fixture) -> _Diagnosis | None:
         if isinstance(answer, str):
             return _Diagnosis(answer, is_bug=True)
         if answer is None:
-            return await _diagnose_wrong_address(fixture, node)
+            wrong_address = await fixture.cluster.describe_wrong_address(node)
+            return None if wrong_address is None else _Diagnosis(wrong_address)
         statuses[node] = answer
     leaders = [node for node, status in statuses.items() if status.leads]
     if not fixture.system.has_leader:
@@ -107,17 +108,6 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
     if type(system).ask_status is not System.ask_status:  # the system does not use the `status` method
         return (await fixture.cluster.statuses([node])).get(node)
     return await environment.call_adapter(query_status, system, environment, node)
-
-
-async def _diagnose_wrong_address(fixture: Fixture, node: Node) -> _Diagnosis | None:
-    """Return a diagnosis if the node listens only on another address or port than the expected one."""
-    port_use = await fixture.environment.find_port_use(node)
-    if port_use.listeners or not port_use.elsewhere:
-        return None
-    location = fixture.environment.location(node)
-    return _Diagnosis(
-        f"{node} listens on {', '.join(port_use.elsewhere)}, but clients need it on {location.address}:{location.port}"
-    )
 
 
 async def check_command(fixture: Fixture) -> str:
@@ -154,7 +144,8 @@ async def check_kill(fixture: Fixture) -> str:
     """
     environment, node = fixture.environment, fixture.test.nodes[-1]
     _require_capability(fixture, Capability.KILL)
-    if not await _find_listeners(fixture, node):
+    port_use = await environment.find_port_use(node)
+    if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
     await environment.kill(node)
     if survivors := _format_listeners(await _find_listeners(fixture, node)):

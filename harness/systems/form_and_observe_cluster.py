@@ -105,6 +105,7 @@ class Cluster(msgspec.Struct, frozen=True):
                 if self.environment.now_ns() - began_ns >= limit_s * 1e9:
                     details = [
                         diagnosis or problem,
+                        *([] if diagnose else await self._describe_first_wrong_address()),
                         *await self._describe_last_output(self.environment.nodes, "last printed"),
                         *await self._describe_status_timeouts(),
                         f"if it needs longer, raise {describe_setting('startup_timeout')}",
@@ -183,6 +184,18 @@ class Cluster(msgspec.Struct, frozen=True):
         return await self._describe_last_output(
             [node for node in running if not running[node]], "ended, and last printed"
         )
+
+    async def describe_wrong_address(self, node: Node) -> str | None:
+        """Return where the node listens, if that is only on other addresses or ports than the expected one."""
+        port_use = await self.environment.find_port_use(node)
+        if port_use.listeners or not port_use.elsewhere:
+            return None
+        location, elsewhere = self.environment.location(node), ", ".join(port_use.elsewhere)
+        return f"{node} listens on {elsewhere}, but clients need it on {location.address}:{location.port}"
+
+    async def _describe_first_wrong_address(self) -> list[str]:
+        descriptions = await self.environment.on_all(self.environment.nodes, self.describe_wrong_address)
+        return list(filter(None, descriptions.values()))[:1]
 
     async def _find_daemon_hints(self) -> list[str]:
         """Return a hint if a node's command exited with status 0, which suggests that it started a daemon."""

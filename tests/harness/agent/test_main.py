@@ -237,15 +237,15 @@ def test_a_tenth_of_the_memory_is_left_to_others() -> None:
 def test_files_are_replaced_atomically_and_read_in_chunks(tmp_path: Path) -> None:
     text = "".join(map(str, range(400_000)))
     with agent(tmp_path) as line:
-        assert line.ask("write", name="it.json", text=text) == {"ok": None}
+        assert line.ask("write", name="new/it.json", text=text) == {"ok": None}
         pieces, offset = [], 0
         while offset is not None:
-            piece = line.ask("read", name="it.json", offset=offset)["ok"]
+            piece = line.ask("read", name="new/it.json", offset=offset)["ok"]
             pieces.append(base64.b64decode(piece["data"]))
             offset = piece["next"]
     assert len(pieces) == 3
     assert b"".join(pieces).decode() == text
-    assert {path.name for path in tmp_path.iterdir()} == {"it.json", "data"}
+    assert {path.name for path in (tmp_path / "new").iterdir()} == {"it.json"}
 
 
 # -- probes

@@ -7,6 +7,7 @@ import tempfile
 
 import pytest
 
+from splitbrain import simulate
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.sim_programs import availability
 from support import SUPPORT
@@ -56,6 +57,43 @@ def test_a_mistake_is_named(attempt, mistake, words):
     code, failures, _ = attempt(SUPPORT / "faulty_adapter.py", "--tuning", f"mistake={mistake}")
     assert code == 1
     assert any(words in sentence for sentence in failures), failures
+
+
+def test_a_run_names_a_wrong_address_too():
+    system = str(SUPPORT / "faulty_adapter.py")
+    run = simulate(system=system, tuning="mistake=loopback", nodes=1, nemesis="none", startup_timeout=2, seed=1)
+    assert "n1 listens on 127.0.0.1:7000, but clients need it on 192.0.2.1:7000" in run.results.reason
+
+
+UDP_ADAPTER = """
+import socket, splitbrain
+SERVER = '''
+import pathlib, socket
+udp = socket.socket(type=socket.SOCK_DGRAM); udp.bind(("", 7000))
+while True:
+    request, client = udp.recvfrom(99)
+    file = pathlib.Path("data", request.split()[0].decode()); file.touch()
+    if request.split()[1:]: file.write_bytes(request.split()[1])
+    udp.sendto(file.read_bytes(), client)
+'''
+class Client:
+    def __init__(self, node): self.address = node.address, node.port
+    def ask(self, request):
+        with socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.settimeout(0.5); udp.sendto(request.encode(), self.address); reply = udp.recv(99)
+        return int(reply) if reply else None
+    def read(self, key): return self.ask(f"{key}")
+    def write(self, key, value): self.ask(f"{key} {value}")
+class Adapter(splitbrain.System):
+    def command(self, node, nodes): return [node.python, "-c", SERVER]
+    def client(self, node, nodes): return Client(node)
+    def status(self, node, nodes): Client(node).read("status"); return splitbrain.NodeStatus()
+"""
+
+
+def test_a_server_without_a_tcp_port_passes(attempt, tmp_path):
+    (tmp_path / "udp.py").write_text(UDP_ADAPTER)
+    assert attempt(tmp_path / "udp.py") == (0, [], "")
 
 
 def test_a_command_that_exits_fails_the_first_step(attempt, tmp_path):

@@ -255,6 +255,7 @@ def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
     [
         (["no-such-program"], 254, "splitbrain: --system kv: no-such-program is not installed\n"),
         ("sleep 9", 254, "`command` must return a list such as [\"redis-server\"], not 'sleep 9'\n"),
+        (["sleep", 9], 254, "`command` must return strings, so convert 9\n"),
         (None, 254, '`command` must return a list such as ["redis-server"], not None\n'),
         (["sh", "-c", "echo the port is taken; exit 1"], 2, "n1 ended, and last printed: the port is taken\n"),
     ],
