@@ -185,6 +185,29 @@ def forked_child_writes_a_snapshot():
 
 
 @behaviour
+def other_threads_do_not_run_in_a_child():
+    path, rounds = Path(own(tempfile.TemporaryDirectory(dir=".")), "log"), 10
+
+    def take_locks():
+        for _ in range(200):
+            with threading.Lock():
+                pass
+
+    def write_when_set(event):
+        event.wait(LONG_S)
+        with path.open("a") as file:
+            file.write(".")
+
+    os.register_at_fork(after_in_child=take_locks)
+    for _ in range(rounds):
+        (writer := threading.Thread(target=write_when_set, args=[may_write := threading.Event()])).start()
+        may_write.set()
+        run_child(lambda: 0)
+        writer.join()
+    return len(path.read_text()) - rounds
+
+
+@behaviour
 def exit_status_of_a_child():
     parent = os.getpid()
     pid, waited = run_child(lambda: 3 if os.getppid() == parent != os.getpid() else 4)

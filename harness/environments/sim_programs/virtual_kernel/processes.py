@@ -41,12 +41,16 @@ def _fork() -> int:
     pid, seed = next(_child_pids), _entropy.getrandbits(64)
     if (real_pid := fork_for_real()) == 0:
         die_with_parent()
-        channel.is_forked_child = True
         _pid, _parent_pid, _entropy = pid, _pid, Random(seed)
         return 0
     _child_statuses[pid] = wait_for_real(real_pid, 0)[1]
     signals.deliver(_signal.SIGCHLD)
     return pid
+
+
+def _note_fork() -> None:
+    """Run before all other handlers in a child. They take locks, at which the parent's threads would get a turn."""
+    channel.is_forked_child = channel.real_pid != 0
 
 
 def _wait_for_child(pid: int = -1, options: int = 0) -> tuple[int, int]:
@@ -95,6 +99,7 @@ def install() -> None:
         "cpu_count": lambda: _CPU_COUNT,
         "sched_getaffinity": lambda pid: set(range(_CPU_COUNT)),
     }
+    os.register_at_fork(after_in_child=_note_fork)
     for module in (os, posix):
         replace_functions(module, replacements)
     refuse_functions(os, "system posix_spawn posix_spawnp execv execve forkpty", "it starts another program")

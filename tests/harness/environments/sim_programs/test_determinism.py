@@ -148,6 +148,10 @@ def test_another_process_gives_the_same_digest(tmp_path):
     assert results.versions["pysyncobj"] == "0.3.17"
 
 
+def test_a_server_that_forks_for_its_snapshots_is_valid_without_faults():
+    simulate(**{**OPTIONS, "nemesis": "none", "tuning": "entries=3", "rate": 30}).assert_valid()
+
+
 def test_a_failure_says_whether_it_repeats(tmp_path):
     adapter = f"""
         import pathlib, socket, splitbrain
