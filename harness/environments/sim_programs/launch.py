@@ -13,6 +13,7 @@ from splitbrain.harness.environments.sim_programs.lockstep import Channel
 from splitbrain.harness.environments.sim_programs.preloads import find_preloads
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand
 from splitbrain.harness.environments.sim_programs.server_pool import ServerLease, find_search_path
+from splitbrain.harness.environments.sim_programs.shared_cpu import SharedCpu
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import DIRECTORY_PREFIX, FIRST_DIRECTORY_FD
 from splitbrain.harness.errors import EnvironmentFailure
@@ -50,7 +51,7 @@ class Launcher:
     """Starts the processes of one run. `directories` are the real ones of the hosts, in the order of `addresses`."""
 
     def __init__(self, directories: Sequence[Path], addresses: Mapping[Node, str]) -> None:
-        self.lease = ServerLease()
+        self.lease, self.cpu = ServerLease(), SharedCpu()
         self._directories = directories
         self._addresses = dict(addresses)
         self._descriptors = [os.open(directory, os.O_RDONLY | os.O_DIRECTORY) for directory in directories]
@@ -83,6 +84,7 @@ class Launcher:
 
     def prepare(self, command: PythonCommand, index: int) -> Launch:
         """Return how to start a command on the host with that index. Raises `EscapeError`."""
+        self.cpu.release()  # a new fork server would stay on that CPU
         (interpreter, local_path), directory = self.describe_interpreter(command), self._directories[index]
         if (key := (index, interpreter, *command.arguments[:2])) not in self._preloads:
             places = [
@@ -120,6 +122,7 @@ class Launcher:
         return channel
 
     def close(self) -> None:
+        self.cpu.release()
         self.lease.release()
         for descriptor in (self._environ_file, *self._descriptors):
             os.close(descriptor)

@@ -117,6 +117,7 @@ class Program:
         if not self._is_suspended:
             inputs, self._inputs = self._inputs, []
             self._simulation.recorder.note_inputs(self.node, inputs)
+            self._simulation.launcher.cpu.before_step(self._channel.pid)
             self._channel.send((*self._host.clock.read_ns(), inputs))
             self._finish_step()
         elif self._continuation is not None:

@@ -75,6 +75,17 @@ def test_objects_of_any_size_have_the_same_addresses_in_the_first_and_in_later_p
     assert later == [first] * 3
 
 
+def test_a_run_gives_the_caller_its_cpus_back(tmp_path):
+    before = os.sched_getaffinity(0)
+
+    async def steer(environment):
+        await environment.sleep(1)
+        return os.sched_getaffinity(0)
+
+    assert len(Simulated(tmp_path, "import time\nwhile True: time.sleep(0.02)", steer).result) == 1
+    assert os.sched_getaffinity(0) == before
+
+
 TALKER = """
 import asyncio, logging, random, socket, threading, time
 logging.basicConfig(level=logging.INFO)
