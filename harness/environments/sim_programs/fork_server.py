@@ -100,7 +100,7 @@ class ForkServer:
 
     def __init__(self, interpreter: Interpreter) -> None:
         self._is_ready = False
-        """False during a request. If that is interrupted it stays so, since the reply would be taken for the next."""
+        """False during a request. If that is interrupted it stays so, since the next would get its reply."""
         self._child_count = 0
         self._machine, entropy = _ServerMachine(), _GuardedRandom(0)
         entropy.machine = self._machine
