@@ -100,7 +100,7 @@ class ForkServer:
 
     def __init__(self, interpreter: Interpreter) -> None:
         self._is_ready = False
-        """False during a request. If that is interrupted it stays so, since the next would get its reply."""
+        """False during a request, and after an interrupted one, whose late reply would answer the wrong request."""
         self._child_count = 0
         self._machine, entropy = _ServerMachine(), _GuardedRandom(0)
         entropy.machine = self._machine
@@ -172,7 +172,7 @@ class ForkServer:
         return True
 
     def finish_preloading(self) -> None:
-        """Have the server fork once in vain: the first round of its loop allocates memory, and later ones do not."""
+        """End preloading, and discard one process: the first fork has a different heap from all later ones."""
         self._request(None, self._handler)
         os.kill(pid := self._request(0, self._handler), signal.SIGKILL)
         self._request(pid, self._handler)

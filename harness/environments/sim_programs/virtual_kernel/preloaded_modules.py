@@ -1,4 +1,4 @@
-"""Import modules for all nodes, and make sure that no program can tell that they were imported before it started."""
+"""Import modules once for all nodes, and guard against differences in `sys.argv` and `sys.path` between them."""
 
 from __future__ import annotations
 

@@ -183,7 +183,7 @@ def _start_thread(function: Callable[..., object], arguments: Any = (), keywords
     def run() -> None:
         try:
             function(*arguments, **(keywords or {}))
-        except SystemExit:
+        except SystemExit:  # as in CPython, it silently ends only this thread
             pass
         except BaseException as error:  # noqa: BLE001 - it ends only this thread
             sys.excepthook(type(error), error, error.__traceback__)
