@@ -24,8 +24,14 @@ def test_galera(tmp_path, reads, verdict):
     if os.geteuid() != 0:
         pytest.skip("the server switches to the user mysql, which only root can always map")
     results = run_test(tmp_path, ROOT / "examples" / "galera" / "galera.py", OPTIONS + reads)
-    assert results["checks"]["linearizable"]["verdict"] == verdict, results["reason"]
-    assert results["checks"]["replicas"]["verdict"] == "valid", results["checks"]
+    checks = {name: check["verdict"] for name, check in results["checks"].items()}
+    if checks["log-patterns"] == "invalid":
+        # A rare bug of Galera itself: a node applied a write that the cluster lost, and stopped. Its rows cannot be
+        # compared, and strict reads may have seen that write.
+        assert "Reversing history" in results["checks"]["log-patterns"]["reason"]
+        assert results["verdict"] == "invalid"
+    else:
+        assert (checks["linearizable"], checks["replicas"]) == (verdict, "valid"), results["checks"]
 
 
 @pytest.mark.skipif(not shutil.which(os.environ.get("MONGOD", "mongod")), reason="mongod is not installed")
