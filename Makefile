@@ -11,19 +11,23 @@ VENV := .venv
 SETUP := $(VENV)/.setup
 TEST_SETUP := $(VENV)/.test-setup
 PYTEST := $(VENV)/bin/pytest --numprocesses $(JOBS) --dist worksteal
+# This compiles only what has changed.
+COMPILE_KERNELS := $(VENV)/bin/python scripts/compile_kernels.py
 LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-version 3.11 --generate-hashes --no-annotate \
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-slow lint check docs reference fuzz fuzz-models fuzz-queues lock wheel clean
+.PHONY: help setup test-setup demo test test-slow lint check docs reference fuzz fuzz-models fuzz-queues fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' Makefile | expand -t 15
 
-setup: $(SETUP) ## make .venv with all that splitbrain uses, and install missing system packages if root
+setup: $(SETUP) ## make .venv, compile the checker's kernels, and install missing system packages if root
+	@$(COMPILE_KERNELS)
 
 test-setup: $(TEST_SETUP) ## add what only tests, linters and the manual use
+	@$(COMPILE_KERNELS)
 
 demo: setup ## test a correct Raft, then a broken one
 	$(VENV)/bin/splitbrain demo
@@ -38,7 +42,7 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy benchmarks scripts/generate_reference.py scripts/mkdocs_hooks.py
+	$(VENV)/bin/mypy benchmarks scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
 
 check: lint test ## run all that a change must pass
 
@@ -57,8 +61,11 @@ fuzz-models: setup ## do the same with models as users write them
 fuzz-queues: setup ## compare verdicts on longer histories of queues and stacks with the search
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_queues $(FUZZ_ARGS)
 
+fuzz-kernels: test-setup ## compare the compiled kernels with the same kernels as plain Python
+	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_kernels $(FUZZ_ARGS)
+
 lock: setup ## pin the newest versions that pyproject.toml allows
-	$(LOCK) --extra docker --extra ssh --extra databases --extra fast --extra scale --extra sim --extra report --output-file requirements.lock
+	$(LOCK) --extra docker --extra ssh --extra databases --extra scale --extra sim --extra report --output-file requirements.lock
 	$(LOCK) --all-extras --group docs --group lint --constraint requirements.lock --output-file requirements-test.lock
 
 wheel: setup ## build dist/*.whl, and remove older ones
@@ -66,7 +73,7 @@ wheel: setup ## build dist/*.whl, and remove older ones
 	$(VENV)/bin/python -m hatchling build --target wheel
 
 clean: ## remove what make made, and the images; run directories stay
-	rm -rf $(VENV) dist build .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) dist build src/splitbrain/compiled .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -prune -exec rm -rf {} +
 	@! docker version >/dev/null 2>&1 \
 	  || docker images --quiet --filter label=splitbrain.image | sort -u | xargs -r docker rmi --force

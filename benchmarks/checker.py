@@ -42,12 +42,12 @@ from checker_histories import (
 )
 from checker_models import OBJECTS, events_of, valid, with_wrong_reply
 from msgspec import UNSET
+from splitbrain.checkers.jit.load_backend import load_numba_backend
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.jit.load_backend import load_numba_backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register import zones as unique_register

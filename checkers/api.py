@@ -13,7 +13,6 @@ from splitbrain.checkers.budget import (
     BudgetExceededError,
     Clock,
     Meter,
-    PausableClock,
     interruptible_by,
 )
 from splitbrain.checkers.history import History
@@ -21,6 +20,7 @@ from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.judge_mistyped_replies import TypedCheck
+from splitbrain.checkers.kernels.status import advise_if_slow
 from splitbrain.checkers.linearizability.check import build_timeout_result, check_keys
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.witness_replay import replay
@@ -59,9 +59,8 @@ def check(
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
     Keys are checked separately if the model allows it, the smallest first. The check stops at the first violation
-    unless `all_keys`. The budget applies to the whole check, except for the time that numba takes to compile. A `meter`
-    that is already running replaces `budget` and `clock`, so that the time spent reading the history counts as well.
-    Events are ordered as by `History.of_events`.
+    unless `all_keys`. The budget applies to the whole check. A `meter` that is already running replaces `budget` and
+    `clock`, so that the time spent reading the history counts as well. Events are ordered as by `History.of_events`.
 
     Transactions of `list-append` and `rw-register` are checked against an `isolation` level, by default
     strict-serializable.
@@ -75,13 +74,15 @@ def check(
     model = models.get(model) if isinstance(model, str) else model
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
-    meter = meter or Meter(budget, PausableClock(clock))
+    meter = meter or Meter(budget, clock)
     try:
         with interruptible_by(meter):
             history = _to_history(history)
             return _check_with_model(history, model, engine, all_keys, meter, isolation, survey)
     except BudgetExceededError as error:
         return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
+    finally:
+        advise_if_slow(meter.seconds)
 
 
 def _check_with_model(
@@ -241,7 +242,7 @@ def check_versions(
     A history is invalid only if it contradicts both interpretations. The result is that of `revision-register` if
     `versioned-register` rejects the history, unless both do and the versions look like counts.
     """
-    meter = meter or Meter(budget, PausableClock())
+    meter = meter or Meter(budget)
     counting, growing = models.versioned_register(initial), models.revision_register(initial)
     result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
     if result.verdict is not Verdict.INVALID:

@@ -36,30 +36,6 @@ class Budget(msgspec.Struct, frozen=True, kw_only=True):
     bytes: int | None = None
 
 
-class PausableClock:
-    """A clock that can be paused while a check waits for the JIT compiler, a cost that only the first check pays."""
-
-    def __init__(self, clock: Clock = MONOTONIC) -> None:
-        self._clock = clock
-        self._pauses = 0  # pauses nest, since compiling a function compiles its callees
-        self._paused_at = self._paused_for = 0.0
-
-    def __call__(self) -> float:
-        return (self._paused_at if self._pauses else self._clock()) - self._paused_for
-
-    def pause(self) -> None:
-        """Stop the clock. Pauses nest: each needs its own `resume`."""
-        if not self._pauses:
-            self._paused_at = self._clock()
-        self._pauses += 1
-
-    def resume(self) -> None:
-        """Undo one `pause`. The clock runs again once all pauses are undone."""
-        self._pauses -= 1
-        if not self._pauses:
-            self._paused_for += self._clock() - self._paused_at
-
-
 class Meter:
     """Counts work against a budget. Once a limit is exceeded, `exhausted` says which, and stays set."""
 
@@ -69,8 +45,6 @@ class Meter:
         self.bytes = 0
         self.exhausted: str | None = None
         self.clock = clock
-        self.may_compile = True
-        """Whether the work justifies waiting for the JIT compiler, which no budget can interrupt."""
         self._start = clock()
         self._read_at, self._stride, self._next_read = 0.0, 1, 1
 
@@ -148,9 +122,7 @@ class Meter:
         """
         seconds = self.seconds_left
         seconds = None if seconds is None else share * seconds
-        part = Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
-        part.may_compile = self.may_compile
-        return part
+        return Meter(Budget(seconds=seconds, steps=steps, bytes=self.bytes_left), self.clock)
 
 
 _active_meter: ContextVar[Meter | None] = ContextVar("active_meter", default=None)
@@ -164,18 +136,6 @@ def interruptible_by(meter: Meter) -> Iterator[None]:
         yield
     finally:
         _active_meter.reset(token)
-
-
-def pause_clock() -> None:
-    """Pause the clock of this thread's check if it is pausable. The clock of a hard deadline is not."""
-    if (meter := _active_meter.get()) is not None and isinstance(meter.clock, PausableClock):
-        meter.clock.pause()
-
-
-def resume_clock() -> None:
-    """Undo `pause_clock`."""
-    if (meter := _active_meter.get()) is not None and isinstance(meter.clock, PausableClock):
-        meter.clock.resume()
 
 
 def interruptible(items: Iterable[Item]) -> Iterator[Item]:

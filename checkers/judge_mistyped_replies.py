@@ -89,12 +89,8 @@ class TypedCheck:
             return sorted(self.types.find_mistyped(self.history), key=lambda reply: reply.operation.return_rank)
 
     def _check_without(self, replies: Sequence[MistypedReply], all_keys: bool) -> Result:
-        """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost.
-
-        A corrupt reply also clears `meter.may_compile`, which is set otherwise.
-        """
+        """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost."""
         has_verdict = any(reply.is_corrupt for reply in replies)
-        self.meter.may_compile = not has_verdict
         with suppress(*((BudgetExceededError, ModelError) if has_verdict else ())):
             return self.check(self.types.without_mistyped(self.history, replies), all_keys)
         return self._report_ambiguous(replies[0], None)

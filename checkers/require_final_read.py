@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from splitbrain.checkers.api import check
-from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, PausableClock, interruptible_by
+from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.check import build_timeout_result
@@ -46,7 +46,7 @@ def check_with_final_read(
     With `ignore_earlier`, earlier reads may be stale, as Jepsen's `set` and `total-queue` checkers allow. They are
     still checked if no order of the updates could have produced their results.
     """
-    meter = Meter(budget, PausableClock())
+    meter = Meter(budget)
     try:
         with interruptible_by(meter):
             checked = _drop_earlier_reads(history, model, final) if ignore_earlier else history

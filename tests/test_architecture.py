@@ -267,7 +267,7 @@ def test_the_command_line_imports_no_heavy_package_before_it_needs_one():
     program = "import sys, splitbrain.harness.cli; print(' '.join(sys.modules))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     loaded = set(done.stdout.split())
-    assert not loaded & {"numba", "numpy", "docker", "requests", "paramiko", "uvloop", "pytest"}
+    assert not loaded & {"numpy", "docker", "requests", "paramiko", "uvloop", "pytest"}
 
 
 # -- purity ------------------------------------------------------------------------------------------------------------

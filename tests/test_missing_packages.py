@@ -16,7 +16,7 @@ RUN = ("run", "--nodes", "3", "--nemesis", "none", "--time-limit", "1")
 LOCAL = (*RUN, "--env", "local")
 CAMPAIGN = ("campaign", "--env", "sim", "--seeds", "1")
 HOSTS = ("--hosts", "n1=192.0.2.1,n2=192.0.2.2,n3=192.0.2.3")
-OPTIONAL = ("docker", "requests", "paramiko", "cryptography", "numba", "numpy", "distributed", "dask")
+OPTIONAL = ("docker", "requests", "paramiko", "cryptography", "numpy", "distributed", "dask")
 OPTIONAL += ("hypothesis", "pytest", "kazoo", "nats", "greenlet")
 
 

@@ -46,12 +46,11 @@ def _verify_each_key(
 ) -> Iterator[Result]:
     """Yield the verified result for each key's decision.
 
-    Under a time limit, a rejection gets a grace period for its confirmation, and clears `meter.may_compile`.
+    Under a time limit, a rejection gets a grace period for its confirmation.
     """
     steps_before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
-        meter.may_compile &= not may_time_out  # compiling cannot be interrupted, and the confirmation must end in time
         with interruptible_by(meter.with_grace() if may_time_out else meter):
             result = verify_decision(part, decision, model, engine, meter, meter.steps - steps_before, span)
         yield result

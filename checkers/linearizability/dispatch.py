@@ -14,20 +14,21 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import select_indexes
+from splitbrain.checkers.history.columnar.bulk_array_helpers import (
+    gather,
+    select_indexes,
+)
 from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.kernels.extensions import is_compiled
 from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.linearizability import witness_replay
 from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer, is_highly_concurrent
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones
-from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues_and_stack import QUEUES
 from splitbrain.checkers.models.validating_wrapper import is_built_in
@@ -38,7 +39,8 @@ if TYPE_CHECKING:
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200
 MAX_SEARCHED_BEFORE_RULES = 2_000  # operations; the search tries the rules itself if it takes long
-MAX_SEARCHED_INTERPRETED = 5_000  # operations, about half a second, after which loading the compiled loops pays off
+MAX_WALKED_BEFORE_SEARCH = 1_000  # operations
+MAX_GREEDY_OPERATIONS = 20_000
 
 
 class Problem(NamedTuple):
@@ -47,7 +49,6 @@ class Problem(NamedTuple):
     history: History
     model: Model
     meter: Meter
-    backend: Backend
     is_part: bool = False
 
 
@@ -69,21 +70,19 @@ def _run_versions(problem: Problem) -> Decision | None:
     """Decide a register history from the versions in its replies, or return None if they do not suffice."""
     from splitbrain.checkers.linearizability.register import reported_versions
 
-    return _decide_on_relevant(
-        problem, lambda operations: reported_versions.decide(operations, problem.model, problem.backend)
-    )
+    return _decide_on_relevant(problem, lambda operations: reported_versions.decide(operations, problem.model))
 
 
 def _run_register(problem: Problem) -> Decision | None:
     """Decide a register history with unique written values by its zones, or return None if that does not apply."""
-    return _decide_on_relevant(problem, lambda operations: zones.decide(operations, problem.model, problem.backend))
+    return _decide_on_relevant(problem, lambda operations: zones.decide(operations, problem.model))
 
 
 def _run_queue(problem: Problem) -> Decision | None:
     """Decide a queue or stack history with the sweep engine, or return None if it is inconclusive."""
     from splitbrain.checkers.linearizability.queue import engine
 
-    return engine.decide(problem.history, problem.model, problem.meter, problem.backend)
+    return engine.decide(problem.history, problem.model, problem.meter)
 
 
 def _run_likely_order(problem: Problem) -> Decision | None:
@@ -104,7 +103,7 @@ def _run_likely_order(problem: Problem) -> Decision | None:
         return Decision(Answer.LINEARIZABLE, "results", order=indexes, replayed=True)
 
     decision = _decide_on_relevant(problem, replay_likely_order)
-    is_search_faster = model.datatype and problem.backend.compiled and len(history) <= MAX_SEARCHED_BEFORE_RULES
+    is_search_faster = model.datatype and is_compiled("search") and len(history) <= MAX_SEARCHED_BEFORE_RULES
     return decision if decision or is_search_faster else reject_by_rules(history, model)
 
 
@@ -123,9 +122,9 @@ def _run_search(problem: Problem) -> Decision:
     """Decide the history with the general search. Prechecks run too, unless the history is itself only a part."""
     from splitbrain.checkers.linearizability.search import engine
 
-    history, model, meter, backend, is_part = problem
+    history, model, meter, is_part = problem
     precheck = None if is_part else lambda _, check_parts: run_precheck(history, model, meter, check_parts)
-    return engine.decide(history, model, meter, backend, precheck)
+    return engine.decide(history, model, meter, precheck)
 
 
 def _run_wing_gong(problem: Problem) -> Decision | None:
@@ -135,18 +134,19 @@ def _run_wing_gong(problem: Problem) -> Decision | None:
     return _decide_on_relevant(problem, lambda operations: wing_gong.search(operations, problem.model, problem.meter))
 
 
-def _is_search_slow_to_start(problem: Problem) -> bool:
-    """Return whether the search would have to run interpreted, or to compute its transitions for each history."""
-    return not (problem.backend.compiled and problem.model.normalizer is None)
+def _is_walk_worthwhile(problem: Problem) -> bool:
+    """Return whether trying the order of completions is quicker than setting up a search or than running it."""
+    is_search_fast = is_compiled("search") and problem.model.normalizer is None
+    return len(problem.history) <= MAX_WALKED_BEFORE_SEARCH or not is_search_fast
 
 
 def _is_concurrent_register(problem: Problem) -> bool:
     """Return whether the greedy engine is worth trying. A compiled search is as fast, and never gives up."""
-    history, model, _, backend, _ = problem
+    history, model, *_ = problem
     return (
         model.datatype == "register"
-        and not backend.compiled
-        and len(history) < JIT_MIN_OPERATIONS
+        and not is_compiled("search")
+        and len(history) < MAX_GREEDY_OPERATIONS
         and is_highly_concurrent(history)
     )
 
@@ -163,7 +163,7 @@ def _has_unique_values(problem: Problem) -> bool:
 
 SEARCH = Engine("search", lambda _: True, _run_search, "no faster engine applies")
 ENGINES_IN_ORDER = (
-    Engine("walk", _is_search_slow_to_start, _run_sequential, "the order of completions decides it"),
+    Engine("walk", _is_walk_worthwhile, _run_sequential, "the order of completions decides it"),
     Engine("versions", lambda problem: problem.model.versioned, _run_versions, "replies carry version numbers"),
     Engine("register", _has_unique_values, _run_register, "every value read was written once"),
     Engine("greedy", _is_concurrent_register, _run_greedy, "so many operations overlap that a greedy order is legal"),
@@ -203,12 +203,12 @@ def _choose_first_engine(problem: Problem) -> Engine:
     raise AssertionError("the search always applies")
 
 
-def decide(history: History, model: Model, engine: str, meter: Meter, load: bool = False) -> Decision:
+def decide(history: History, model: Model, engine: str, meter: Meter) -> Decision:
     """Return an engine's decision on the whole history. With "auto", the first engine that can decide is used.
 
-    `load` allows loading the compiled kernels, which takes about half a second. Raises NotApplicableError.
+    Raises NotApplicableError.
     """
-    return _run_engines(Problem(history, model, meter, select_backend(len(history), load)), engine)
+    return _run_engines(Problem(history, model, meter), engine)
 
 
 def _run_engines(problem: Problem, name: str) -> Decision:
@@ -231,7 +231,7 @@ def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool
 
     For a queue or stack, the queue engine takes the place of the rules.
     """
-    problem = Problem(history, model, meter, select_backend(len(history)))
+    problem = Problem(history, model, meter)
     if not check_parts and _is_queue(problem):
         decision = _run_queue(problem)
         return decision if decision and decision.answer is Answer.NOT_LINEARIZABLE else None
@@ -240,7 +240,7 @@ def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool
 
     def decide_part(part: History, part_model: Model) -> Decision:
         limited_meter = meter.part(steps=meter.at_most(MAX_STEPS_PER_PART))
-        problem = Problem(part, part_model, limited_meter, select_backend(len(part)), is_part=True)
+        problem = Problem(part, part_model, limited_meter, is_part=True)
         decision = _run_engines(problem, "auto" if part_model is not model else "search")
         meter.spend(limited_meter.steps)
         return decision if meter.read_clock() else replace(decision, answer=Answer.OUT_OF_BUDGET)
@@ -251,9 +251,8 @@ def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool
 class KeyDecisions:
     """The decisions for all keys that are checked separately, the smallest first. Each is made on demand."""
 
-    def __init__(self, history: History, model: Model, engine: str, meter: Meter, load: bool = False) -> None:
-        """Prepare the decisions. `load` allows loading the compiled kernels."""
-        self._history, self._model, self._engine, self._meter, self._load = history, model, engine, meter, load
+    def __init__(self, history: History, model: Model, engine: str, meter: Meter) -> None:
+        self._history, self._model, self._engine, self._meter = history, model, engine, meter
         self._shared_search = self._create_shared_search()
 
     def _create_shared_search(self) -> "FrontierSearch | None":
@@ -261,11 +260,9 @@ class KeyDecisions:
         history, model, meter = self._history, self._model, self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
-        # Independent keys are decided one by one, and are mostly too short to be worth loading the compiled kernels.
         if model.splits_keys and len(history.columns.keys) > 1 and not model.appends:
             return None
-        backend = select_backend(len(history), self._load)
-        if not backend.compiled:
+        if not is_compiled("search"):
             return None
         from splitbrain.checkers.linearizability.search import engine
 
@@ -273,14 +270,14 @@ class KeyDecisions:
             return run_precheck(self._get_key_history(key), model, meter, check_parts)
 
         if model.splits_keys and model.appends:
-            string_search = engine.create_string_search(history, model, meter, backend, precheck)
+            string_search = engine.create_string_search(history, model, meter, precheck)
             if string_search is not None:
                 return string_search
             if len(history.columns.keys) > 1:
                 return None
-        if self._engine == "auto" and _choose_first_engine(Problem(history, model, meter, backend)) is not SEARCH:
+        if self._engine == "auto" and _choose_first_engine(Problem(history, model, meter)) is not SEARCH:
             return None
-        return engine.try_create_search(history, model, meter, backend, precheck)
+        return engine.try_create_search(history, model, meter, precheck)
 
     @cached_property
     def split(self) -> KeySplit:
@@ -302,10 +299,10 @@ class KeyDecisions:
         if search is None or search.keys <= min_keys:
             return None
         search.answer(self._meter)
-        keys, backend = min(search.layout.scalars.key, search.keys - 1), search.backend
+        keys = min(search.layout.scalars.key, search.keys - 1)
         if keys < min_keys or self._must_confirm_first(search):
             return None
-        order = backend.to_words(backend.gather(self.split.places(0, keys), search.layout.concatenate_witnesses(keys)))
+        order = gather(self.split.places(0, keys), search.layout.concatenate_witnesses(keys))
         return keys, Decision(Answer.LINEARIZABLE, search.name, SEARCH.why, order=order)
 
     @property
@@ -328,12 +325,8 @@ class KeyDecisions:
         if self._shared_search:
             yield from self._iterate_shared_search(self._shared_search, skipped_keys)
             return
-        searched = 0
         for part in self._history.by_key() if self._model.splits_keys else [self._history]:
-            load = self._load or searched >= MAX_SEARCHED_INTERPRETED
-            decision = decide(part, self._model, self._engine, self._meter, load)
-            searched += len(part) if decision.engine == SEARCH.name else 0
-            yield part, decision
+            yield part, decide(part, self._model, self._engine, self._meter)
 
     def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
         """Yield (history, decision) for each key from number `first` on; a rejected key first if time is short."""
@@ -349,14 +342,14 @@ class KeyDecisions:
 
 def _decide_on_relevant(problem: Problem, decide: Callable[[Sequence[Operation]], Decision | None]) -> Decision | None:
     """Call `decide` on the operations that can affect the verdict, and map its indexes back to the whole history."""
-    history, backend = problem.history, problem.backend
+    history = problem.history
     indexes = find_relevant_indexes(history, problem.model)
     decision = decide(materialize_if_short(history.at(indexes)))
     if decision is None or len(indexes) == len(history):
         return decision
     return replace(
         decision,
-        order=backend.to_words(backend.gather(indexes, decision.order)) if decision.order else (),
+        order=gather(indexes, decision.order) if decision.order else (),
         core=[indexes[index] for index in decision.core],
         blocked=indexes[decision.blocked] if decision.blocked >= 0 else -1,
     )

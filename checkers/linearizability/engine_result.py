@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels.words import Words
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.model import Anomaly
 
@@ -35,7 +35,7 @@ class Decision(msgspec.Struct, frozen=True):
     """A linearization, without the indeterminate operations that did not take effect."""
     replayed: bool = False
     """Whether `order` has already passed `witness_replay.replay`."""
-    rows: tuple[int, Integers, Integers] | None = None
+    rows: tuple[int, Words, Words] | None = None
     """The encoded operations of a queue or stack, on which `order` can be replayed quickly."""
 
     blocked: int = -1

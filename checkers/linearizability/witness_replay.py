@@ -1,16 +1,16 @@
 """Replay a witness against the model. Every valid verdict passes this check, which trusts no engine."""
 
-from array import array
 from collections.abc import Sequence
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.kernels.extensions import is_compiled
+from splitbrain.checkers.kernels.words import filled
 from splitbrain.checkers.linearizability.engine_result import Decision
-from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness_replay_kernel import is_legal_queue_order, respects_real_time
 from splitbrain.checkers.models import ILLEGAL, Model
 from splitbrain.checkers.models.in_place_steps import make_in_place_step
@@ -58,26 +58,17 @@ def is_valid_columnar_witness(
 
     If `by_key`, each key has a separate state, and real time is compared only within a key.
     """
-    backend, columns = select_backend(len(history)), history.columns
-    order = backend.array(decision.order)
-    position, returned = backend.filled(len(history), 0), backend.filled(len(history), 0)
-    events = backend.view(columns.events) if backend.compiled else interruptible(columns.events)
-    key, keys = (columns.key, len(columns.keys)) if by_key else (array("q", [0]) * len(history), 1)
-    scratch = position, returned, backend.filled(keys, 0)
-    if not backend.compile_inline(respects_real_time)(
-        order, backend.array(relevant), events, backend.view(key), *scratch
-    ):
+    columns, order, returned = history.columns, as_words(decision.order), filled(len(history))
+    key, keys = (columns.key, len(columns.keys)) if by_key else (filled(len(history)), 1)
+    if not respects_real_time(order, as_words(relevant), columns.events, key, keys, returned):
         return False
-    if decision.rows and backend.compiled:
-        wanted, held = (backend.filled(len(history) + 1, 0) for _ in range(2))
-        return backend.compile_inline(is_legal_queue_order)(order, *decision.rows, returned, wanted, held)
+    if decision.rows and is_compiled("replay"):  # in plain Python, the model's step is faster
+        return is_legal_queue_order(order, *decision.rows, returned)
     initial, step = make_in_place_step(model)
     assert keys == 1 or initial is model.initial, "keys can share only a state that does not change in place"
-    states, indexes = [initial] * keys, backend.to_words(order)
-    witness = (
-        select_operations(columns.kinds, gather(columns.kind, indexes)) if columns.has_kinds else history.at(indexes)
-    )
-    for key_index, operation in zip(gather(key, indexes), iter_outlines(witness), strict=True):
+    states = [initial] * keys
+    witness = select_operations(columns.kinds, gather(columns.kind, order)) if columns.has_kinds else history.at(order)
+    for key_index, operation in zip(gather(key, order), iter_outlines(witness), strict=True):
         states[key_index] = state = step(states[key_index], operation)
         if state is ILLEGAL:
             return False

@@ -3,34 +3,29 @@
 It shares no reasoning with any engine.
 """
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
 from splitbrain.checkers.linearizability.queue.min_heap import heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, LIFO, PRIORITY
 
 NOT_LINEARIZED = -1  # the position of a relevant operation; that of the others is 0
 
 
-def respects_real_time(
-    order: Integers,
-    relevant: Integers,
-    events: Integers,
-    key: Integers,
-    position: Integers,
-    returned: Integers,
-    latest: Integers,
-) -> bool:
+@cython.ccall
+def respects_real_time(order: Words, relevant: Words, events: Words, key: Words, keys: Word, returned: Words) -> Bool:
     """Return whether `order` has each relevant completed operation once, after all that precede it on its key.
 
-    The last three arrays must be all zeros. `returned` becomes 1 for each completed operation, for
-    `is_legal_queue_order`.
+    `returned` must be all zeros. It becomes 1 for each completed operation, for `is_legal_queue_order`.
     """
+    position, latest = filled(len(returned)), filled(keys)
     for operation in relevant:
         position[operation] = NOT_LINEARIZED
     for number in range(len(order)):
         if position[order[number]] != NOT_LINEARIZED:
             return False
         position[order[number]] = number + 1
-    for code in events:
+    for code in interruptible(events):
         if code >= 0:
             if 0 < position[code] < latest[key[code]]:
                 return False
@@ -41,20 +36,13 @@ def respects_real_time(
     return True
 
 
-def is_legal_queue_order(
-    order: Integers,
-    discipline: int,
-    role: Integers,
-    value: Integers,
-    returned: Integers,
-    wanted: Integers,
-    held: Integers,
-) -> bool:
+@cython.ccall
+def is_legal_queue_order(order: Words, discipline: Word, role: Words, value: Words, returned: Words) -> Bool:
     """Return whether each completed dequeue or pop in `order` returned the next element, or 0 if there was none.
 
     An unordered queue may deliver in any order, and here does so in the order in which the values are `wanted`.
     """
-    count = len(order)
+    count, wanted, held = len(order), filled(len(role) + 1), filled(len(role) + 1)
     for number in range(count):
         if role[order[number]] != ADD:
             wanted[value[order[number]]] = count - number

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.hashable_values import Map
 from splitbrain.checkers.history.operation import Operation
@@ -183,7 +184,7 @@ def _fits_set(ops: Operations) -> bool:
 
 def _fits_counter(ops: Operations) -> bool:
     """Return whether only integers are added, and reads return either only numbers or only null."""
-    added = all(type(op.value) is int for op in ops if op.f == "add")
+    added = all(type(value) is int for value in _arguments(ops, "add"))
     reported = all(op.echoed or op.result is None or _is_number(op.result) for op in _successful(ops, "add"))
     read = _results(ops, "read")
     return added and reported and (all(map(_is_number, read)) or all(result is None for result in read))
@@ -192,10 +193,10 @@ def _fits_counter(ops: Operations) -> bool:
 def _fits_kv(ops: Operations) -> bool:
     """Return whether gets return strings or, if nothing is appended, values of the types that were put."""
     get_types = {type(result) for result in _results(ops, "get") if result is not None}  # null, if the key is missing
-    append_types = {type(op.value) for op in ops if op.f == "append"}
+    append_types = {*map(type, _arguments(ops, "append"))}
     if append_types:
         return get_types <= {str} and append_types <= {str, int}
-    put_types = {type(op.value) for op in ops if op.f == "put"}
+    put_types = {*map(type, _arguments(ops, "put"))}
     return not put_types or get_types <= {str, *put_types}
 
 
@@ -231,7 +232,12 @@ def _successful(ops: Operations, f: str) -> Iterator[Operation]:
 
 def _results(ops: Operations, f: str) -> list[object]:
     """Return the results of the successful operations named `f`."""
-    return [op.result for op in _successful(ops, f)]
+    return ops.results(f) if isinstance(ops, RecordedOperations) else [op.result for op in _successful(ops, f)]
+
+
+def _arguments(ops: Operations, f: str) -> list[object]:
+    """Return the arguments of the operations named `f`."""
+    return ops.arguments(f) if isinstance(ops, RecordedOperations) else [op.value for op in ops if op.f == f]
 
 
 def _format_names(names: Iterable[str]) -> str:

@@ -6,7 +6,7 @@ replies as they were recorded.
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import cache, partial
+from functools import cache
 from operator import attrgetter
 from typing import Final
 
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where
+from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import INVOKE, OK, TYPE_BITS
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
@@ -219,18 +219,9 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model) -> bool
         suspects |= {
             names[name] << TYPE_BITS | event_type: {NONE_CODE} for name, event_type in null_events if name in names
         }
+    suspect_events = {(event_code, reply) for event_code, replies in suspects.items() for reply in replies}
     for events in (operations.ends, operations.calls)[: 1 + has_strings] if suspects else ():
         check_deadline(len(events))
-        codes, values = gather(code, events), gather(value, events)
-        if any(
-            indexes_where(partial(_is_event, event_code, reply_code), codes, values)
-            for event_code in suspects
-            for reply_code in suspects[event_code]
-        ):
+        if not suspect_events.isdisjoint(zip(gather(code, events), gather(value, events), strict=True)):
             return True
     return False
-
-
-def _is_event(code: int, value: int, event_code: int, event_value: int) -> bool:
-    """Return whether an event has this code and value. Uses `&` so that it also works on numpy arrays."""
-    return (event_code == code) & (event_value == value)

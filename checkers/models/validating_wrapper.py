@@ -274,6 +274,8 @@ class UserStep:
         """Return the `exact_key` of the state that the step returned. Raises if the value cannot be a state."""
         if isinstance(after, Illegal):
             return ILLEGAL
+        if type(after) is int or type(after) is str:  # never a mistake, and far the most common case
+            return after
         mistake = find_misuse(after, self._initial) if self._initial else None
         if mistake is not None:
             raise ModelRaisedError(

@@ -6,10 +6,12 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.bulk_array_helpers import renumber
 from splitbrain.checkers.history.columnar.events import TYPES, Interner
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.kernels.extensions import is_compiled
+from splitbrain.checkers.kernels.words import filled
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import parse_transaction
 from splitbrain.checkers.transactions.kernels import json_scan
@@ -22,33 +24,32 @@ def require_budget(meter: Meter, size: int = 0) -> None:
         raise BudgetExceededError(meter.exhausted)
 
 
-def scan_table(history: History, backend: Backend) -> Table | None:
+def scan_table(history: History) -> Table | None:
     """Build the table from undecoded JSON with the compiled scanner. Return None if that fast path does not apply."""
     operations = history.operations
-    if not (backend.compiled and isinstance(operations, RecordedOperations)):
+    if not (is_compiled("transactions") and isinstance(operations, RecordedOperations)):
         return None
     recording, texts = operations.recording, operations.recording.table
     if not isinstance(texts, LazyJsonTable) or recording.key is not None:
         return None
-    columns = texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
-    recorded = json_scan.RecordedColumns(backend.view_bytes(texts.text), *map(backend.array, columns))
-    count, steps, values = len(history), len(texts.text) // 8 + 1, len(texts.text) // 2  # unused pages cost nothing
+    recorded = json_scan.RecordedColumns(
+        texts.text, texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
+    )
+    count = len(history)
+    steps, values = json_scan.measure_transactions(recorded)
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
-    table = Table(True, 0, backend.array(history.columns.events), *(backend.filled(size, 0) for size in sizes))
-    steps = backend.compile(json_scan.scan_transactions)(recorded, table)
+    table = Table(True, 0, history.columns.events, *map(filled, sizes))
+    steps = json_scan.scan_transactions(recorded, table)
     if steps == NONE:
         return None
-    backend.compile(json_scan.renumber)(table.process)
-    return table._replace(
-        keys=backend.compile(json_scan.renumber)(table.key[:steps]),
-        transaction=table.transaction[:steps],
-        action=table.action[:steps],
-        key=table.key[:steps],
-        values=table.values[: table.first_value[steps]],
-    )
+    table.process, _ = renumber(memoryview(table.process))
+    table.key, keys = renumber(memoryview(table.key)[:steps])
+    table.keys, table.transaction, table.action = len(keys), table.transaction[:steps], table.action[:steps]
+    table.values = table.values[: table.first_value[steps]]
+    return table
 
 
-def build_table(history: History, are_lists: bool, backend: Backend, meter: Meter) -> Table:
+def build_table(history: History, are_lists: bool, meter: Meter) -> Table:
     """Build the table from decoded operations. Raises BudgetExceededError, or ModelError for a malformed one."""
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
     first_step, first_value = array("q", [0]), array("q", [0])
@@ -73,4 +74,4 @@ def build_table(history: History, are_lists: bool, backend: Backend, meter: Mete
         process.append(processes[operation.process])
         first_step.append(len(key))
     columns = history.columns.events, status, process, first_step, transaction, action, key, first_value, values
-    return Table(are_lists, len(keys), *map(backend.array, columns))
+    return Table(are_lists, len(keys), *columns)

@@ -12,8 +12,7 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import OK
-from splitbrain.checkers.jit.load_backend import JIT_MIN_OPERATIONS, get_python_backend, load_numba_backend
-from splitbrain.checkers.jit.python_backend import Backend, Integers
+from splitbrain.checkers.kernels.words import Words
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name
@@ -37,23 +36,21 @@ SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget o
 _SEARCH_TIME_SHARE = 0.2  # of the remaining time, for a search that does not get the whole budget
 
 
-def check_isolation(
-    history: History, model: str, isolation: str | None, meter: Meter, backend: Backend | None = None
-) -> Result:
+def check_isolation(history: History, model: str, isolation: str | None, meter: Meter) -> Result:
     """Check whether the history satisfies an isolation level, by default the strongest. Raises ModelError.
 
     O(n) for lists, unless snapshot isolation requires ordering appends that no transaction read. The result also covers
     the other levels. The verdict is unknown if no transaction succeeded, or if the budget runs out first.
     """
     requested = STRICT_SERIALIZABLE if isolation is None else get_level(isolation)
-    backend = backend or (load_numba_backend() if len(history) >= JIT_MIN_OPERATIONS else None) or get_python_backend()
     unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
-        transactions = Transactions(history, model == LIST_APPEND, backend, meter)
+        transactions = Transactions(history, model == LIST_APPEND, meter)
     except BudgetExceededError as error:
         return replace(unknown, reason=f"{error} before the dependencies were known")
     table = transactions.table
-    if not any(table.status[owner] == OK for owner in table.transaction):
+    status = memoryview(table.status)
+    if not any(status[owner] == OK for owner in memoryview(table.transaction)):
         return replace(unknown, reason="no transaction succeeded")
     return _LevelChecker(transactions, requested, meter).build_result(unknown)
 
@@ -84,7 +81,7 @@ class _LevelChecker:
         self._transactions, self._requested, self._meter = transactions, requested, meter
         self._proofs = ProofBuilder(transactions)
         self._anomalies = list(self._proofs.explain_flawed_reads())
-        self._witnesses: dict[Level, tuple[Integers, Integers]] = {}
+        self._witnesses: dict[Level, tuple[Words, Words]] = {}
         self._budget_errors: dict[Level, str] = {}
         for level in LEVELS:
             # The first graph has the cycles of all levels, which are worth reporting even after a flawed read.
@@ -93,7 +90,7 @@ class _LevelChecker:
                     self._decide(level)
                 except BudgetExceededError as error:
                     self._budget_errors[level] = str(error)
-        may_have_failed = any(status != OK for status in transactions.backend.writable_view(transactions.table.status))
+        may_have_failed = any(status != OK for status in memoryview(transactions.table.status))
         if not self._witnesses and (self._is_undecided(READ_UNCOMMITTED) or may_have_failed):
             try:
                 self._allow_dirty_reads()
@@ -110,7 +107,7 @@ class _LevelChecker:
             msgspec.structs.replace(anomaly, rules_out=[name for name in anomaly.rules_out if name != level.name])
             for anomaly in self._anomalies
         ]
-        self._transactions = Transactions(clean.history, clean.table.are_lists, clean.backend, self._meter, dirty=True)
+        self._transactions = Transactions(clean.history, clean.table.are_lists, self._meter, dirty=True)
         self._proofs = ProofBuilder(self._transactions)
         self._anomalies += self._proofs.explain_flawed_reads(level)
         if self._is_undecided(level):
@@ -170,7 +167,7 @@ class _LevelChecker:
                 f"{requested.name} is undecided: {self._budget_errors[requested]}; a longer time limit may decide it"
             )
             return replace(unknown, reason=f"{reason}. {isolation.summary}.")
-        schedule, commits = map(self._transactions.backend.to_words, self._witnesses[level])
+        schedule, commits = self._witnesses[level]
         order = "snapshots and commits" if level.snapshots else "serial order" if level.last_kind == RW else "commits"
         reason = f"{requested.name}, {len(history)} transaction{'s' * (len(history) != 1)} ({order} replayed)"
         if level is not STRICT_SERIALIZABLE or level is not requested:

@@ -149,7 +149,7 @@ class ProofBuilder:
         """
         table, value = self._transactions.table, self._get_read_values(read)[position]
         key = int(table.key[read])
-        for step, other in enumerate(self._transactions.backend.writable_view(table.key)):
+        for step, other in enumerate(memoryview(table.key)):
             if other == key and table.action[step] == read_flaws_and_dependencies.WRITE:
                 written = self._transactions.step(step).value
                 _confirm(written != value, f"no transaction wrote {format_value(value)}")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels.words import Words, filled
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import graph_and_cycles, verify_schedule
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import FREE, NONE, RW, WR
@@ -24,36 +24,29 @@ class LevelGraph:
 
     def __init__(self, transactions: Transactions, level: Level) -> None:
         self.transactions, self.level = transactions, level
-        backend, table, dependencies = transactions.backend, transactions.table, transactions.dependencies
+        table, dependencies = transactions.table, transactions.dependencies
         width, count = 3 if level.snapshots else 2, len(table.status)
         nodes, edges = width * count + table.keys, len(dependencies.kind) + _EDGES_PER_TRANSACTION * count
-        self.edges = graph_and_cycles.Graph(
-            width, backend.filled(nodes, NONE), *(backend.filled(edges, 0) for _ in range(3))
-        )
-        edge = backend.compile(graph_and_cycles.add_dependencies)(self.edges, table, dependencies, level.last_kind)
+        self.edges = graph_and_cycles.Graph(width, filled(nodes, NONE), *(filled(edges) for _ in range(3)))
+        edge = graph_and_cycles.add_dependencies(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
-            backend.compile(graph_and_cycles.add_time_edges)(
-                self.edges, table, transactions.versions.committed, level.time, edge
-            )
-        self.position, self.order = backend.filled(nodes, NONE), backend.filled(nodes, 0)
-        self._node_on_cycle = backend.compile(graph_and_cycles.find_components)(
-            self.edges, table.events, self.position, self.order
-        )
+            graph_and_cycles.add_time_edges(self.edges, table, transactions.versions.committed, level.time, edge)
+        self.position, self.order = filled(nodes, NONE), filled(nodes)
+        self._node_on_cycle = graph_and_cycles.find_components(self.edges, table.events, self.position, self.order)
         self._edge_budget = _BASE_BUDGET + _BUDGET_PER_EDGE * edges
         self.has_cycle = self._node_on_cycle != NONE
 
     def find_shortest_cycle(self) -> tuple[Cycle, bool]:
         """Return the shortest cycle that was found, and whether there is certainly no shorter one."""
-        search = self.transactions.backend.compile(graph_and_cycles.find_shortest_cycle)
-        path, is_shortest = search(self.edges, self.position, self._node_on_cycle, self._edge_budget)
+        path, is_shortest = graph_and_cycles.find_shortest_cycle(
+            self.edges, self.position, self._node_on_cycle, self._edge_budget
+        )
         return self.path_to_cycle(path), is_shortest
 
     def find_two_cycles(self) -> list[Cycle]:
         """Return an example of each kind of cycle between two transactions."""
         key, before = self.transactions.table.key, self.transactions.dependencies.before
-        edges = self.transactions.backend.compile(graph_and_cycles.find_two_cycles)(
-            self.edges, self.position, key, before, self._edge_budget
-        )
+        edges = graph_and_cycles.find_two_cycles(self.edges, self.position, key, before, self._edge_budget)
         return [self.path_to_cycle(pair) for pair in zip(edges[::2], edges[1::2], strict=True) if NONE not in pair]
 
     def path_to_cycle(self, path: Path) -> Cycle:
@@ -73,29 +66,24 @@ class LevelGraph:
             kind, transaction = int(self.edges.kind[edge]), int(self.edges.source[edge]) // self.edges.width
             if kind <= RW:
                 last = edge if dependencies.after[edge] >= 0 else path[(index + 1) % len(path)]
+                assert not isinstance(last, Link), "only an edge of the graph leaves a barrier"
                 before, after = int(dependencies.before[edge]), int(dependencies.after[last])
                 yield Link(transaction, NONE, kind, int(key[before]), before, after)
             elif kind != FREE:
                 yield Link(transaction, NONE, kind)
 
-    def replay_order(self) -> tuple[Integers, Integers]:
+    def replay_order(self) -> tuple[Words, Words]:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
-        backend, table, versions = self.transactions.backend, self.transactions.table, self.transactions.versions
-        events, commits = backend.filled(2 * len(table.status), 0), backend.filled(len(table.status), 0)
-        count = backend.compile(verify_schedule.fill_schedule)(
-            self.order, self.edges.width, versions.committed, events, commits
-        )
+        table, versions = self.transactions.table, self.transactions.versions
+        events, commits = filled(2 * len(table.status)), filled(len(table.status))
+        count = verify_schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:
-            explains = backend.compile(verify_schedule.verify_snapshot_reads)(table, events)
+            explains = verify_schedule.verify_snapshot_reads(table, events)
         elif self.level.last_kind == WR:
-            explains = backend.compile(verify_schedule.verify_committed_reads)(table, commits, versions.seen)
+            explains = verify_schedule.verify_committed_reads(table, commits, versions.seen)
         else:
-            explains = backend.compile(verify_schedule.verify_uncommitted_reads)(
-                table, commits, versions.seen, versions.final
-            )
-        if not (
-            explains and backend.compile(verify_schedule.verify_outcomes_and_order)(table, events, self.level.time)
-        ):
+            explains = verify_schedule.verify_uncommitted_reads(table, commits, versions.seen, versions.final)
+        if not (explains and verify_schedule.verify_outcomes_and_order(table, events, self.level.time)):
             raise AssertionError(f"the order that was found for {self.level.name} does not replay")
         return events, commits

@@ -1,10 +1,11 @@
 """Infer the version orders and the ww, wr and rw dependencies of a history of transactions."""
 
-from splitbrain.checkers.budget import Meter, interruptible
+from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.events import FAIL, INFO
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.kernels.words import WORD_BYTES, filled
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import TransactionStep, parse_transaction
 from splitbrain.checkers.transactions.build_integer_table import build_table, require_budget, scan_table
@@ -27,38 +28,35 @@ class Transactions:
     indeterminate transaction then counts as failed, which leaves the fewest dependencies.
     """
 
-    def __init__(self, history: History, are_lists: bool, backend: Backend, meter: Meter, dirty: bool = False) -> None:
-        self.history, self.backend, self.is_dirty = history, backend, dirty
+    def __init__(self, history: History, are_lists: bool, meter: Meter, dirty: bool = False) -> None:
+        self.history, self.is_dirty = history, dirty
         self._steps: dict[int, list[TransactionStep]] = {}
-        scanned = scan_table(history, backend) if are_lists else None
-        self.table = table = scanned or build_table(history, are_lists, backend, meter)
-        require_budget(meter, backend.word_bytes * (_WORDS_PER_STEP * len(table.key) + len(table.values)))
-        for transaction in interruptible(range(len(history) if dirty else 0)):
-            if table.status[transaction] == INFO:
-                table.status[transaction] = FAIL
-        self._require_unique(*backend.compile(read_flaws_and_dependencies.resolve_writers)(table, dirty))
+        scanned = scan_table(history) if are_lists else None
+        self.table = table = scanned or build_table(history, are_lists, meter)
+        require_budget(meter, WORD_BYTES * (_WORDS_PER_STEP * len(table.key) + len(table.values)))
+        if dirty:
+            table.status = as_words([FAIL if status == INFO else status for status in memoryview(table.status)])
+        self._require_unique(*read_flaws_and_dependencies.resolve_writers(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAW_COUNT, FLAW_COUNT
-        self.versions = Versions(*(backend.filled(size, NONE) for size in sizes))
+        self.versions = Versions(*(filled(size, NONE) for size in sizes))
         for infer in (read_flaws_and_dependencies.link_own_writes, read_flaws_and_dependencies.flag_internal_reads):
             require_budget(meter)
-            backend.compile(infer)(table, self.versions)
+            infer(table, self.versions)
         for examine in (read_flaws_and_dependencies.examine_reads, read_flaws_and_dependencies.order_versions):
             require_budget(meter)
-            backend.compile(examine)(table, self.versions, dirty)
+            examine(table, self.versions, dirty)
         self.dependencies = self._infer_dependencies()
 
     def _infer_dependencies(self) -> Dependencies:
         """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
-        backend, table, versions = self.backend, self.table, self.versions
-        edges = Dependencies(*(backend.filled(_EDGES_PER_STEP * len(table.key), 0) for _ in Dependencies._fields))
-        first_reader = backend.filled(table.keys, NONE)
-        count = backend.compile(read_flaws_and_dependencies.infer_from_reads)(table, versions, edges, first_reader)
-        count = backend.compile(read_flaws_and_dependencies.infer_from_unordered_writes)(
-            table, versions, edges, first_reader, count
-        )
+        table, versions = self.table, self.versions
+        edges = Dependencies(*(filled(_EDGES_PER_STEP * len(table.key)) for _ in range(3)))
+        first_reader = filled(table.keys, NONE)
+        count = read_flaws_and_dependencies.infer_from_reads(table, versions, edges, first_reader)
+        count = read_flaws_and_dependencies.infer_from_unordered_writes(table, versions, edges, first_reader, count)
         if not table.are_lists:
-            count = backend.compile(read_flaws_and_dependencies.infer_from_overwrites)(table, versions, edges, count)
-        return Dependencies(*(column[:count] for column in edges))
+            count = read_flaws_and_dependencies.infer_from_overwrites(table, versions, edges, count)
+        return Dependencies(edges.before[:count], edges.after[:count], edges.kind[:count])
 
     def _require_unique(self, first: int, second: int) -> None:
         """Raise ModelError about two steps that write the same value to a key, unless they are NONE."""

@@ -40,18 +40,22 @@ class VersionOrderSearch:
 
     def __init__(self, graph: LevelGraph, meter: Meter) -> None:
         self._graph, self._meter, self._width = graph, meter, graph.edges.width
-        backend, table, versions = graph.transactions.backend, graph.transactions.table, graph.transactions.versions
-        self._order, self._position = backend.writable_view(graph.order), backend.writable_view(graph.position)
-        self._edge_columns = [backend.writable_view(column) for column in graph.edges[1:]]
-        self._transaction, self._key = backend.writable_view(table.transaction), backend.writable_view(table.key)
-        self._first_step = backend.writable_view(table.first_step)
+        table, versions = graph.transactions.table, graph.transactions.versions
+        self._order, self._position = graph.order, graph.position
+        edges = graph.edges
+        self._edge_columns = [
+            memoryview(column) for column in (edges.first_edge, edges.next_edge, edges.source, edges.kind)
+        ]
+        self._transaction, self._key = memoryview(table.transaction), memoryview(table.key)
+        self._first_step = memoryview(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        for step, is_unordered in enumerate(interruptible(backend.writable_view(versions.unordered))):
+        seen, values, first_value = memoryview(versions.seen), memoryview(table.values), memoryview(table.first_value)
+        for step, is_unordered in enumerate(interruptible(memoryview(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
-            elif not table.are_lists and versions.seen[step] == 1:
-                readers = self._readers[int(table.values[table.first_value[step]])]
+            elif not table.are_lists and seen[step] == 1:
+                readers = self._readers[values[first_value[step]]]
                 if not readers or self._transaction[readers[-1]] != self._transaction[step]:
                     readers.append(step)
         # The edges into each node, by source. Long transactions have many parallel edges, of which a path needs one.

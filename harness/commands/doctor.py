@@ -19,6 +19,7 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
+from splitbrain.checkers.kernels.status import HOW_TO_COMPILE, find_uncompiled
 from splitbrain.harness.agent import fault_layers
 from splitbrain.harness.agent.faketime import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag
@@ -121,6 +122,12 @@ def _probe_package(name: str) -> str:
         return version(name)
     except PackageNotFoundError as error:
         raise Missing("not installed") from error
+
+
+def _probe_kernels() -> str:
+    if find_uncompiled():
+        raise Missing("missing or out of date, so the checker runs as plain Python")
+    return "loaded"
 
 
 def _probe_program(name: str, *arguments: str) -> str:
@@ -363,5 +370,5 @@ CHECKS = (
     Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _probe_free_disk),
     Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_probe_package, "kazoo")),
     Requirement("nats-py", "--system nats", "pip install nats-py", partial(_probe_package, "nats-py")),
-    Requirement("numba", "fast checking of long histories", "pip install numba", partial(_probe_package, "numba")),
+    Requirement("compiled kernels", "fast checking of histories", HOW_TO_COMPILE, _probe_kernels),
 )

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.anomalies.legacy_signature_parts import legacy_rule
-from splitbrain.checkers.budget import Budget, Meter, PausableClock
+from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
@@ -53,7 +53,7 @@ def check_history(
         on_violation()
         # The end of the main phase counts as well: one read after it is enough to show that a write is lost.
         fault_times = sorted([*ends_ns, *(event.time for event in events if event.process == NEMESIS)])
-        meter = Meter(Budget(seconds=test.check_limit_s), PausableClock())
+        meter = Meter(Budget(seconds=test.check_limit_s))
         check = _describe_failures(result, history, _SearchContext(test, meter, fault_times))
     return check if result.isolation is None else replace(check, isolation=result.isolation)
 

@@ -22,7 +22,6 @@ from splitbrain.checkers import (
     merge,
     models,
 )
-from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
 from support import ROOT
 
@@ -228,10 +227,10 @@ def test_threads_may_check_at_once() -> None:
 
 def test_no_two_threads_share_a_graph_of_states() -> None:
     history, model = History.of_operations([op("add", 1, 0, 1)]), models.get("counter")
-    here = get_state_table(history, model, get_python_backend())
-    assert get_state_table(history, models.get("counter"), get_python_backend()) is here
+    here = get_state_table(history, model)
+    assert get_state_table(history, models.get("counter")) is here
     with ThreadPoolExecutor(1) as pool:
-        assert pool.submit(get_state_table, history, model, get_python_backend()).result() is not here
+        assert pool.submit(get_state_table, history, model).result() is not here
 
 
 def test_what_must_have_happened_is_asked_of_the_package() -> None:
@@ -248,7 +247,7 @@ from splitbrain import Operation, check
 
 write = Operation(f="write", value=1, call_time=0, return_time=10)
 read = Operation(f="read", result=int(sys.argv[1]), call_time=20, return_time=30)
-print(check([write, read], "register").verdict, *sorted({"networkx", "numba", "numpy"} & set(sys.modules)))
+print(check([write, read], "register").verdict, *sorted({"networkx", "numpy"} & set(sys.modules)))
 """
 
 

@@ -132,7 +132,7 @@ def many_states() -> History:
         (many_states, models.get("queue"), "reference"),
     ],
 )
-@pytest.mark.usefixtures("compiled_search")
+@pytest.mark.usefixtures("compiled_kernels")
 def test_memory_is_counted_before_it_is_taken(made: Callable[[], History], model: Model, engine: str) -> None:
     limit = 10_000_000
     history = made()

@@ -15,7 +15,7 @@ REPORT = """
 import atexit, sys
 atexit.register(lambda: print("\\nLOADED", *sorted(sys.modules)))
 """
-HEAVY = {"docker", "paramiko", "pydantic", "networkx", "numpy", "numba", "distributed", "rich", "msgspec", "asyncio"}
+HEAVY = {"docker", "paramiko", "pydantic", "networkx", "numpy", "distributed", "rich", "msgspec", "asyncio"}
 PACKAGES = ("harness", "checkers", "raft_impl")
 
 
@@ -72,7 +72,7 @@ def test_no_module_is_loaded_under_two_names(statement, tmp_path):
     assert not [name for name in modules if name.split(".")[0] in PACKAGES]
 
 
-def test_histories_of_many_short_keys_are_checked_without_loading_numba(tmp_path):
+def test_a_check_loads_neither_cython_nor_numpy(tmp_path):
     check = """
 from splitbrain import History, Operation, Verdict, check
 operations = [
@@ -82,21 +82,7 @@ operations = [
 ]
 assert check(History.of_operations(operations), "register").verdict is Verdict.VALID
 """
-    assert not loaded_by(check, tmp_path) & {"numba", "numpy"}
-
-
-@pytest.mark.slow
-def test_the_loops_are_compiled_for_a_long_history_whose_keys_have_to_be_searched(tmp_path):
-    check = """
-from splitbrain import History, Operation, Verdict, check
-calls = [("write", 1, None, 0, 1), ("write", 1, None, 2, 4), ("write", 2, None, 3, 5), ("read", None, 1, 6, 7)]
-operations = [
-    Operation(key=key, f=f, value=value, result=result, call_time=call, return_time=end)
-    for key in range(5000) for f, value, result, call, end in calls
-]
-assert check(History.of_operations(operations), "register").verdict is Verdict.VALID
-"""
-    assert "numba" in loaded_by(check, tmp_path)
+    assert not loaded_by(check, tmp_path) & {"cython", "Cython", "numpy"}
 
 
 def test_exit_codes_of_verdicts_are_those_of_the_checkers():

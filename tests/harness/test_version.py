@@ -97,7 +97,16 @@ def test_pip_replaces_an_older_version_by_a_wheel_from_an_archive_of_the_sources
     version = str(version_of_build(checkout))
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", cwd=checkout)
     shutil.unpack_archive(checkout / "dist" / f"splitbrain-{version}.tar.gz", tmp_path)
-    run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", cwd=tmp_path / f"splitbrain-{version}")
+    run(
+        sys.executable,
+        "-m",
+        "hatchling",
+        "build",
+        "--target",
+        "wheel",
+        cwd=tmp_path / f"splitbrain-{version}",
+        SPLITBRAIN_COMPILE="never",
+    )
     (wheel,) = (tmp_path / f"splitbrain-{version}").glob("dist/*.whl")
 
     old = tmp_path / "splitbrain-0.1.0-py3-none-any.whl"

@@ -28,8 +28,6 @@ from tempfile import TemporaryDirectory
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.history import prefix_operations
-from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
-from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions, decide
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
@@ -86,7 +84,6 @@ def main() -> int:
 def judged(batch: tuple[int, int, int, str], thorough: int = 1) -> tuple[Counter[str], str]:
     """Return how many histories there were and which engines decided them, and the first mistake."""
     start, end, size, folder = batch
-    loops = load_numba_backend() or get_python_backend()
     count: Counter[str] = Counter()
     path = Path(folder) / f"{start}"
     for seed in range(start, end):
@@ -96,7 +93,7 @@ def judged(batch: tuple[int, int, int, str], thorough: int = 1) -> tuple[Counter
             mistake = decided_wrongly(history, model)
         else:
             history, mistake = read_again(random, history, path)
-            mistake = mistake or judged_wrongly(history, model, loops, count)
+            mistake = mistake or judged_wrongly(history, model, count)
             count["by all engines"] += 1
             if not mistake and not random.randrange(10):
                 mistake = checked_wrongly(history, model)
@@ -137,7 +134,7 @@ def decided_wrongly(history: History, model: Model) -> str:
     return ""
 
 
-def judged_wrongly(history: History, model: Model, loops: Backend, count: Counter[str]) -> str:
+def judged_wrongly(history: History, model: Model, count: Counter[str]) -> str:
     """Return what an engine said that brute force denies, or ""."""
     if model.name == "kv":
         return judged_wrongly_by_key(history, model, count)
@@ -160,7 +157,7 @@ def judged_wrongly(history: History, model: Model, loops: Backend, count: Counte
         )
         if operations and (answer is Answer.LINEARIZABLE) != linearizable:
             return f"{engine}: the answer is {answer}"
-    return wrong_register(operations, linearizable, loops, count) if model is CAS else ""
+    return wrong_register(operations, linearizable, count) if model is CAS else ""
 
 
 def judged_wrongly_by_key(history: History, model: Model, count: Counter[str]) -> str:
@@ -227,14 +224,14 @@ def wrong_rules(operations: list[Operation], model: Model, linearizable: bool, c
     return "the core of the rules is linearizable" if is_linearizable(list(found.core), found.judge(model)) else ""
 
 
-def wrong_register(operations: list[Operation], linearizable: bool, loops: Backend, count: Counter[str]) -> str:
+def wrong_register(operations: list[Operation], linearizable: bool, count: Counter[str]) -> str:
     """Return the same for the register engine, which is also asked where `auto` would not."""
-    columns = build_columns(operations, 0, loops)
+    columns = build_columns(operations, 0)
     if columns is None:
         return ""
     if isinstance(columns, int):
         return "the register engine refutes a cas that brute force allows" if linearizable else ""
-    answer = check_zones(columns[0], loops)
+    answer = check_zones(columns[0])
     if not answer.applies:
         return ""
     count["register"] += 1

@@ -13,11 +13,9 @@ from random import Random
 
 from splitbrain.checkers import Budget, History, Model, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.search import engine as search
-from splitbrain.checkers.linearizability.search.backends import select_backend
 from splitbrain.checkers.linearizability.witness_replay import replay
 from splitbrain.checkers.models.queues_and_stack import QUEUES
 from support.generated_histories import a_queue, simulated, swapped
@@ -39,13 +37,13 @@ def made(seed: int, size: int) -> tuple[History, Model]:
     return History.of_operations(operations), MODELS[name]
 
 
-def compared(history: History, model: Model, loops: Backend) -> str:
+def compared(history: History, model: Model) -> str:
     """Return the outcome. Raises AssertionError for a mismatch."""
 
     def searched(part: History) -> Answer:
-        return search.decide(part, model, Meter(Budget(steps=STEPS)), loops, None).answer
+        return search.decide(part, model, Meter(Budget(steps=STEPS)), None).answer
 
-    found = engine.decide(history, model, Meter(Budget()), loops)
+    found = engine.decide(history, model, Meter(Budget()))
     if found is None:
         values = [one.value for one in history if one.value is not None]
         return "undecided" if len(values) == len(set(values)) else "repeated values"
@@ -62,12 +60,12 @@ def compared(history: History, model: Model, loops: Backend) -> str:
     return "too hard for the search" if expected is Answer.OUT_OF_BUDGET else found.answer.value
 
 
-def outcomes(seeds: range, size: int, loops: Backend) -> Counter[tuple[str, str]]:
+def outcomes(seeds: range, size: int) -> Counter[tuple[str, str]]:
     count: Counter[tuple[str, str]] = Counter()
     for seed in seeds:
         history, model = made(seed, size)
         try:
-            count[model.name, compared(history, model, loops)] += 1
+            count[model.name, compared(history, model)] += 1
         except Exception as error:
             error.add_note(f"seed {seed}, {model.name}")
             raise
@@ -80,7 +78,7 @@ def main() -> None:
     options.add_argument("--seed", type=int, default=0)
     options.add_argument("--size", type=int, default=40)
     given = options.parse_args()
-    count = outcomes(range(given.seed, given.seed + given.count), given.size, select_backend(0, load=True))
+    count = outcomes(range(given.seed, given.seed + given.count), given.size)
     print(f"{given.count} histories from seed {given.seed} on: no mismatch")
     for (name, outcome), times in sorted(count.items()):
         print(f"{times:8} {name}: {outcome}")

@@ -349,22 +349,22 @@ def girth(history):
     return min(map(len, nx.simple_cycles(graph)))
 
 
-def compare(seed, model, loops=None):
+def compare(seed, model):
     """Compare the checker with brute force at all seven levels, and return the names of what it found."""
     history = random_history(seed, model)
     if not any(one.status == "ok" for one in history):
         return []
-    result = check_isolation(history, model, None, Meter(Budget()), loops)
+    result = check_isolation(history, model, None, Meter(Budget()))
     anomalies = result.isolation.anomalies
     for level in WEAK_LEVELS:
-        verdict = check_isolation(history, model, level, Meter(Budget()), loops).verdict
+        verdict = check_isolation(history, model, level, Meter(Budget())).verdict
         assert verdict is (Verdict.VALID if weak_brute_force(history, level) else Verdict.INVALID), (seed, level)
     for level in LEVELS:
         if any(level in anomaly.rules_out for anomaly in anomalies):
             assert not brute_force(history, level), (seed, level)
             continue
         if level in result.isolation.strongest and level != result.isolation.level:
-            result = check_isolation(history, model, level, Meter(Budget()), loops)
+            result = check_isolation(history, model, level, Meter(Budget()))
         assert result.verdict is Verdict.VALID, (seed, level)
         replay(history, result.schedule, level)  # by the rules of brute force, which would find it too
     for anomaly in anomalies:

@@ -10,8 +10,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, pending_indexes
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, renumber
+from splitbrain.checkers.history.columnar.column_kernels import find_pending, select_events
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
+from splitbrain.checkers.kernels.words import filled
 
 MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on each access
 
@@ -31,6 +33,13 @@ class LazyOperations(Sequence[Operation]):
     @abstractmethod
     def examples(self) -> Sequence[Operation]:
         """One representative of each group of operations that differ only in values, process, key and time."""
+
+    @abstractmethod
+    def group_identical(self) -> "tuple[LazyOperations, array[int]]":
+        """Return the first of each group of operations that were recorded alike, and the group of each operation.
+
+        The operations of a group are of one kind. Several groups may be of the same kind.
+        """
 
 
 def materialize_if_short(operations: Sequence[Operation]) -> Sequence[Operation]:
@@ -98,27 +107,19 @@ class Columns:
 
     def part(self, operations: Sequence[Operation], indexes: Sequence[int]) -> "Columns":
         """Return the columns of a subset of the operations, given with their indexes. O(n)."""
-        new = array("q", [-1]) * len(self.key)
-        for number, index in enumerate(indexes):
-            new[index] = number
-        events = array("q")
-        for code in interruptible(self.events):
-            if code >= 0:
-                if new[code] >= 0:
-                    events.append(new[code])
-            elif new[~code] >= 0:
-                events.append(~new[~code])
+        events = filled(2 * len(indexes))
+        events = events[: select_events(self.events, as_words(indexes), len(self.key), events)]
         return self.at(operations, indexes, events)
 
     def at(self, operations: Sequence[Operation], indexes: Sequence[int], events: "array[int]") -> "Columns":
         """Like `part`, but with the subset's events already computed. Unused kinds and keys are dropped."""
-        keys, key = _renumber(self.key, indexes)
+        key, keys = _renumber(self.key, indexes)
         kinds = self._select_kinds(indexes) if self.has_kinds else None
         return Columns(operations, [self.keys[number] for number in keys], key, events, kinds)
 
     def _select_kinds(self, indexes: Sequence[int]) -> "Kinds":
         """Return the kinds of only the operations at these indexes, renumbered from 0."""
-        kinds, kind = _renumber(self.kind, indexes)
+        kind, kinds = _renumber(self.kind, indexes)
         return Kinds(
             names=[self.names[number] for number in kinds],
             kinds=[self.kinds[number] for number in kinds],
@@ -135,7 +136,7 @@ class Columns:
         """Return the kinds of a prefix's operations. Those pending at its end count as indeterminate."""
         numbers = {name: number for number, name in enumerate(interruptible(self.names))}
         kinds, kind = [*self.kinds], self.kind[: len(operations)]
-        for index in interruptible(pending_indexes(events, len(operations))):
+        for index in interruptible(find_pending(events, len(operations))):
             operation = operations[index]
             kind[index] = numbers.setdefault(kind_key(operation), len(kinds))
             if kind[index] == len(kinds):
@@ -153,6 +154,15 @@ class Kinds(NamedTuple):
     @classmethod
     def of(cls, operations: Iterable[Operation]) -> "Kinds":
         """Group the operations into kinds, within which no model can tell them apart. O(n)."""
+        if not isinstance(operations, LazyOperations):
+            return cls._compare_all(operations)
+        firsts, group = operations.group_identical()  # far quicker than building every operation
+        kinds = cls._compare_all(firsts)
+        return kinds._replace(kind=gather(kinds.kind, group))
+
+    @classmethod
+    def _compare_all(cls, operations: Iterable[Operation]) -> "Kinds":
+        """Group the operations by `kind_key`."""
         numbers: dict[object, int] = {}
         kinds: list[Operation] = []
         kind = array("q")
@@ -164,13 +174,12 @@ class Kinds(NamedTuple):
         return cls(list(numbers), kinds, kind)
 
 
-def _renumber(column: "array[int]", indexes: Sequence[int]) -> "tuple[dict[int, int], array[int]]":
-    """Renumber the column's values at these indexes from 0. Return the old-to-new mapping and the new column."""
+def _renumber(column: "array[int]", indexes: Sequence[int]) -> "tuple[array[int], list[int]]":
+    """Renumber the column's values at these indexes from 0. Return the new column, and the value of each number."""
     values = gather(column, indexes)
     if values and values == values[:1] * len(values):
-        return {values[0]: 0}, array("q", [0]) * len(values)
-    numbers = {number: new for new, number in enumerate(dict.fromkeys(values))}
-    return numbers, array("q", [numbers[number] for number in values])
+        return filled(len(values)), [values[0]]
+    return renumber(values)
 
 
 def select_operations(operations: Sequence[Operation], indexes: Sequence[int]) -> Sequence[Operation]:

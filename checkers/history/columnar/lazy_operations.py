@@ -12,10 +12,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import (
+    as_words,
     first_indexes,
     gather,
     indexes_where,
     map_columns,
+    renumber,
     select_indexes,
 )
 from splitbrain.checkers.history.columnar.columns import LazyOperations
@@ -173,11 +175,33 @@ class RecordedOperations(LazyOperations):
         for column, expected in ((r.version, NO_VERSION), (r.actual, UNSET_CODE), (r.error, mismatch)):
             if column is not None:
                 shape_keys = map_columns(partial(_append_shape_bit, expected), shape_keys, codes, gather(column, ends))
-        firsts = first_indexes(shape_keys)
-        numbers = array("i", [0]) * (max((shape_keys[first] for first in firsts), default=0) + 1)
-        for number, first in enumerate(firsts):
-            numbers[shape_keys[first]] = number
-        return [self[first] for first in firsts], gather(numbers, shape_keys)
+        shape, distinct = renumber(shape_keys)
+        return [self[first] for first in first_indexes(shape, len(distinct))], shape
+
+    def group_identical(self) -> "tuple[RecordedOperations, Integers]":
+        r, calls, ends = self.recording, as_words(self.calls), as_words(self.ends)
+        columns: list[Iterable[object]] = [self.shapes[1]]
+        columns += [r.table.identify(gather(r.value, events)) for events in (calls, ends)]
+        columns += [gather(column, ends) for column in (r.version, r.actual, r.replied) if column is not None]
+        if r.key is not None:
+            columns.append(gather(r.key, calls))
+        if r.error is not None:
+            columns.append(map_columns(lambda error, end: error if end >= 0 else 0, gather(r.error, ends), ends))
+        group, distinct = renumber(interruptible(zip(*columns, strict=True)))
+        return self.at(first_indexes(group, len(distinct))), group
+
+    def arguments(self, f: str) -> list[object]:
+        """Return the arguments of the operations of that name."""
+        return self._select_values([op.f == f for op in self.examples], self.calls)
+
+    def results(self, f: str) -> list[object]:
+        """Return the results of the successful operations of that name."""
+        return self._select_values([op.f == f and op.status == "ok" for op in self.examples], self.ends)
+
+    def _select_values(self, is_wanted: Sequence[bool], events: "Integers") -> list[object]:
+        """Return the values of the events that belong to operations of the wanted shapes."""
+        wanted_events = gather(events, select_indexes(is_wanted, self.shapes[1]))
+        return self.recording.table.values(interruptible(gather(self.recording.value, wanted_events)))
 
     @property
     def examples(self) -> Sequence[Operation]:

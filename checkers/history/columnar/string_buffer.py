@@ -72,7 +72,7 @@ def _extract_string_columns(
     """Return one operation of each shape, and the shape and the string of each operation."""
     if isinstance(operations, RecordedOperations):
         (shapes, shape), recording = operations.shapes, operations.recording
-        is_read = gather(array("b", [op.f in reads for op in shapes]), shape)
+        is_read = gather(array("q", [op.f in reads for op in shapes]), shape)
         string_events = map_columns(
             lambda call, end, read: call + (end - call) * read, operations.calls, operations.ends, is_read
         )

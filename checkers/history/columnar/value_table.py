@@ -102,6 +102,16 @@ class ValueTable:
             for code in codes
         ]
 
+    def identify(self, codes: Sequence[Code]) -> Sequence[object]:
+        """Return the codes, with each pair's replaced by those of its elements, so that equal pairs compare equal."""
+        if not self.pairs:
+            return codes
+        pairs = self.pairs
+        return [
+            code if code & KIND != PAIR else (pairs[2 * (code >> KIND_BITS)], pairs[2 * (code >> KIND_BITS) + 1])
+            for code in codes
+        ]
+
     def parts(self, code: Code) -> tuple[Code, Code] | None:
         """Return the codes of the two elements of a pair of simple values, or None for any other value."""
         number = 2 * (code >> KIND_BITS)

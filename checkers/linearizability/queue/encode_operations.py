@@ -5,12 +5,13 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, renumber
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.python_backend import Backend, Integers
-from splitbrain.checkers.linearizability.queue import encode_operations_kernel
+from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.linearizability.queue.encode_operations_kernel import encode_recording, mark_empty
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State
 from splitbrain.checkers.models.queues_and_stack import priority_key, starts_empty
@@ -22,35 +23,28 @@ class QueueRows(NamedTuple):
     """The input of `sweep_common`. Values are numbered from 1 to at most the number of operations; null is 0."""
 
     discipline: int
-    role: Integers
-    value: Integers
+    role: Words
+    value: Words
 
 
-def encode_operations(operations: Sequence[Operation], model: Model, backend: Backend) -> QueueRows | None:
+def encode_operations(operations: Sequence[Operation], model: Model) -> QueueRows | None:
     """Return the columns, or None if the queue starts non-empty, null was added, or a value has no priority."""
     if not starts_empty(model):
         return None
-    discipline, mark_empty = DISCIPLINES[model.datatype], backend.compile_inline(encode_operations_kernel.mark_empty)
+    discipline = DISCIPLINES[model.datatype]
     add_name = "push" if discipline == LIFO else "enqueue"
     values: list[State]
     if isinstance(operations, RecordedOperations):
         recording, table = operations.recording, operations.recording.table
-        role, codes = backend.filled(len(operations), 0), backend.filled(len(operations), 0)
-        calls, ends, code, event_values = map(
-            backend.view, (operations.calls, operations.ends, recording.code, recording.value)
-        )
-        backend.compile_inline(encode_operations_kernel.encode_recording)(
-            calls, ends, code, event_values, recording.names.get(add_name, -1), role, codes
-        )
+        role, codes = filled(len(operations)), filled(len(operations))
+        add_code = recording.names.get(add_name, -1)
+        encode_recording(operations.calls, operations.ends, recording.code, recording.value, add_code, role, codes)
         if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.interned)):  # one code each
-            value, _ = backend.renumber(backend.array([NONE_CODE]), codes)
-            null, value = value[0], value[1:]
-            return QueueRows(discipline, role, value) if mark_empty(role, value, null) else None
-        values = table.values(interruptible(backend.to_list(codes)))
+            value = renumber(as_words([NONE_CODE]) + codes)[0][1:]  # null is numbered first, and so is 0
+            return QueueRows(discipline, role, value) if mark_empty(role, value) else None
+        values = table.values(interruptible(codes))
     else:
-        role = backend.array(
-            [IGNORED if op.status == "fail" else ADD if op.f == add_name else REMOVE for op in operations]
-        )
+        role = as_words([IGNORED if op.status == "fail" else ADD if op.f == add_name else REMOVE for op in operations])
         values = [op.value if op.f == add_name else op.result for op in operations]
     numbers: dict[State, int] = {None: 0}
     if discipline == PRIORITY:
@@ -58,8 +52,8 @@ def encode_operations(operations: Sequence[Operation], model: Model, backend: Ba
             numbers.update(zip(_sort_by_priority({*values} - {None}), count(1)))
         except ModelError:  # the model's step will report the operation
             return None
-    value = backend.array([*map(numbers.setdefault, interruptible(values), count(1))])
-    return QueueRows(discipline, role, value) if mark_empty(role, value, 0) else None
+    value = as_words([*map(numbers.setdefault, interruptible(values), count(1))])
+    return QueueRows(discipline, role, value) if mark_empty(role, value) else None
 
 
 def _sort_by_priority(values: set[Any]) -> list[State]:

@@ -2,12 +2,14 @@
 
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK, TYPE, TYPE_BITS
 from splitbrain.checkers.history.columnar.value_table import NONE_CODE
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, HalfWords, Word, Words
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, EMPTY, IGNORED, REMOVE
 
 
+@cython.ccall
 def encode_recording(
-    calls: Integers, ends: Integers, code: Integers, value: Integers, add_code: int, role: Integers, element: Integers
+    calls: HalfWords, ends: HalfWords, code: HalfWords, value: Words, add_code: Word, role: Words, element: Words
 ) -> None:
     """Write the role of each operation of a columnar history, and the code of the value that it added or removed."""
     for operation in range(len(calls)):
@@ -21,13 +23,11 @@ def encode_recording(
             role[operation], element[operation] = REMOVE, value[end] if status == OK else NONE_CODE
 
 
-def mark_empty(role: Integers, value: Integers, null: int) -> bool:
-    """Renumber null to 0, and mark the removals that returned it as EMPTY. Return false if null was added."""
+@cython.ccall
+def mark_empty(role: Words, value: Words) -> Bool:
+    """Mark the removals that returned null, which is 0, as EMPTY. Return false if null was added."""
     for operation in range(len(role)):
-        if value[operation] < null:
-            value[operation] += 1
-        elif value[operation] == null:
-            value[operation] = 0
+        if value[operation] == 0:
             if role[operation] == ADD:
                 return False
             if role[operation] == REMOVE:

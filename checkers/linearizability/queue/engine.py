@@ -10,13 +10,14 @@
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import fields
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
-from splitbrain.checkers.jit.python_backend import Backend, Integers
+from splitbrain.checkers.kernels.words import WORD_BYTES, Words, filled
 from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_common as k
@@ -32,22 +33,22 @@ SMALL_CORE = 10
 WHY_BLOCKING = {k.FIFO: "had been enqueued first", k.LIFO: "was on top of it", k.PRIORITY: "is smaller and was there"}
 
 
-def decide(history: History, model: Model, meter: Meter, backend: Backend) -> Decision | None:
+def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     """Return the decision, or None if the sweep is inconclusive. A negative one almost always has a small core.
 
     A rejection is usually narrowed to the shortest failing prefix. The answer may be OUT_OF_BUDGET.
     """
-    size, events = WORDS_PER_OPERATION * backend.word_bytes * len(history), len(history.columns.events)
+    size, events = WORDS_PER_OPERATION * WORD_BYTES * len(history), len(history.columns.events)
     try:
         if not meter.spend(len(history), size):
             raise BudgetExceededError
-        rows = encode_operations(history.operations, model, backend)
+        rows = encode_operations(history.operations, model)
         if rows is None:
             return None
-        decision = _PrefixSweeper(history, rows, events, meter, backend).decide()
+        decision = _PrefixSweeper(history, rows, events, meter).decide()
         if decision is None or decision.answer is Answer.LINEARIZABLE or len(history) > MAX_BISECTED_OPERATIONS:
             return decision
-        return _find_shortest_prefix(decision, history, lambda end: _PrefixSweeper(history, rows, end, meter, backend))
+        return _find_shortest_prefix(decision, history, lambda end: _PrefixSweeper(history, rows, end, meter))
     except BudgetExceededError:
         return Decision(Answer.OUT_OF_BUDGET, QUEUE_ENGINE, progress=f"part of a sweep over {events} events")
     finally:
@@ -74,15 +75,15 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
 class _PrefixSweeper:
     """Sweeps over the first `end` events. Construction and the sweeps may raise BudgetExceededError."""
 
-    def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter, backend: Backend) -> None:
-        self._operations, self._end, self._meter, self._backend = history.operations, end, meter, backend
+    def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter) -> None:
+        self._operations, self._end, self._meter = history.operations, end, meter
         self._rows, self._discipline, new_array = rows, rows.discipline, self._create_array
+        self._scalars = filled(k.SCALAR_COUNT)
         self._arrays = k.Sweep(
-            backend.filled(k.SCALAR_COUNT, 0), backend.view(history.columns.events), rows.role, rows.value,
+            self._scalars, history.columns.events, rows.role, rows.value,
             call=new_array(), ret=new_array(), previous=new_array(), not_before=new_array(), owed=new_array(),
             add=new_array(k.NONE), removal=new_array(k.NONE), indeterminate=new_array(),
         )  # fmt: skip
-        self._scalars = self._arrays.scalars
         self._scalars[k.DISCIPLINE] = rows.discipline
         # a removal of a value that was not added often enough
         self._surplus = self._run_kernel(k.match_operations, end, new_array())
@@ -108,13 +109,13 @@ class _PrefixSweeper:
             self._arrays.not_before[rival] = event
         return None
 
-    def _create_array(self, value: int = 0) -> Integers:
-        """Return a backend array filled with `value`, with one element per operation and one extra."""
-        return self._backend.filled(len(self._operations) + 1, value)
+    def _create_array(self, value: int = 0) -> Words:
+        """Return an array filled with `value`, with one element per operation and one extra."""
+        return filled(len(self._operations) + 1, value)
 
-    def _read_list(self, items: Integers) -> list[int]:
+    def _read_list(self, items: Words) -> list[int]:
         """Return the elements of a kernel's list, whose element 0 is its length."""
-        return self._backend.to_list(items[1 : items[0] + 1])
+        return list(items[1 : items[0] + 1])
 
     def _run_kernel(self, kernel: Callable[..., int], end: int, *more: object) -> int:
         """Run a kernel over the events up to `end`, and return the removal that got stuck, or NONE."""
@@ -122,7 +123,7 @@ class _PrefixSweeper:
         while event < end and self._scalars[k.STUCK] == k.NONE:
             if not self._meter.read_clock():
                 raise BudgetExceededError
-            event = self._backend.compile_inline(kernel)(self._arrays, *more, event, min(end, event + EVENTS_PER_CALL))
+            event = kernel(self._arrays, *more, event, min(end, event + EVENTS_PER_CALL))
         return int(self._scalars[k.STUCK])
 
     def _sweep(self, *, on_credit: bool = False, leftovers: bool = True) -> int:
@@ -132,28 +133,26 @@ class _PrefixSweeper:
         returned are ignored.
         """
         scalars, count, new_array = self._scalars, len(self._operations), self._create_array
-        self._arrays = self._arrays._replace(previous=new_array(k.NONE), owed=new_array())
+        self._arrays.previous, self._arrays.owed = new_array(k.NONE), new_array()
         self._arrays.previous[count] = scalars[k.TOP] = count
         scalars[k.ON_CREDIT], scalars[k.NO_LEFTOVERS] = on_credit, not leftovers
         scalars[k.CALLED] = scalars[k.USED] = 0
         scalars[k.LATEST_USER] = scalars[k.RIVAL] = k.NONE
         if self._discipline == k.LIFO:
-            stack = stack_kernel.Stack(*(new_array() for _ in stack_kernel.Stack._fields))
+            stack = stack_kernel.Stack(*(new_array() for _ in fields(stack_kernel.Stack)))
             return self._run_kernel(stack_kernel.sweep_stack, self._end, stack)
-        queue = queue_kernel.Queue(*(new_array() for _ in queue_kernel.Queue._fields))
+        queue = queue_kernel.Queue(*(new_array() for _ in fields(queue_kernel.Queue)))
         self._departed = queue.departed
         return self._run_kernel(queue_kernel.sweep_queue, self._end, queue)
 
     def _build_witness(self) -> Decision:
         """Return the positive decision whose order is the linearization that the last sweep built."""
         order = self._create_array()
-        order = order[self._backend.compile_inline(k.write_order)(self._arrays, order) :]
+        order = order[k.write_order(self._arrays, order) :]
         if self._discipline == k.FIFO:
-            as_swept, order = order, self._backend.filled(len(order), 0)
-            self._backend.compile_inline(queue_kernel.reorder_fifo_adds)(
-                self._arrays, self._departed, as_swept, self._create_array(), order
-            )
-        return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=self._backend.to_words(order), rows=self._rows)
+            as_swept, order = order, filled(len(order))
+            queue_kernel.reorder_fifo_adds(self._arrays, self._departed, as_swept, self._create_array(), order)
+        return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=order, rows=self._rows)
 
     def _reject_surplus_removal(self, removal: int) -> Decision:
         """Return the decision for a removal of a value that had not been added often enough."""
@@ -189,7 +188,7 @@ class _PrefixSweeper:
         adds = self._read_list(chosen)
         last_leftover = max((sweep.ret[add] for add in adds if sweep.removal[sweep.value[add]] == k.NONE), default=-1)
         left = [add for add in self._read_list(passed) if sweep.ret[add] <= last_leftover]
-        indeterminate = self._backend.to_list(sweep.indeterminate[: scalars[k.CALLED]]) if left else []
+        indeterminate = list(sweep.indeterminate[: scalars[k.CALLED]]) if left else []
         own_add = {int(sweep.add[sweep.value[stuck]])} if sweep.role[stuck] == k.REMOVE else set()
         blockers = sorted({*adds, *left} - own_add)
         # A removal that was called later shows that no indeterminate removal had taken its element.
@@ -206,7 +205,7 @@ class _PrefixSweeper:
         last = max(sweep.ret[index] for index in core if sweep.ret[index] != NEVER)
         if last != deadline:
             sentence = f", but {describe_operation(self._operations[stuck])}{sentence}"
-        blocked = ~int(sweep.events[max(last, self._backend.compile_inline(k.find_last_return)(sweep, deadline))])
+        blocked = ~int(sweep.events[max(last, k.find_last_return(sweep, deadline))])
         anomaly = AnomalyName.OUT_OF_ORDER if own_add and self._discipline is not None else AnomalyName.LOST_ELEMENT
         return _reject(core, add_label(sentence, anomaly), blocked)
 

@@ -1,12 +1,14 @@
 """A binary min-heap of integers by key, in an array whose element 0 is its size."""
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Word, Words
 
 KEY_SHIFT = 32  # an item is a key and a number in one word
 NUMBER = (1 << KEY_SHIFT) - 1
 
 
-def heap_push(heap: Integers, key: int, number: int) -> None:
+@cython.cfunc
+def heap_push(heap: Words, key: Word, number: Word) -> None:
     """Insert `number` with priority `key` into a binary min-heap whose element 0 is its size."""
     heap[0] += 1
     item, node = key << KEY_SHIFT | number, heap[0]
@@ -16,9 +18,10 @@ def heap_push(heap: Integers, key: int, number: int) -> None:
     heap[node] = item
 
 
-def heap_pop(heap: Integers) -> int:
+@cython.cfunc
+def heap_pop(heap: Words) -> Word:
     """Remove the item with the smallest key, and return its number."""
-    number: int = heap[1] & NUMBER
+    number = heap[1] & NUMBER
     item, node = heap[heap[0]], 1
     heap[0] -= 1
     while 2 * node <= heap[0]:
@@ -33,7 +36,8 @@ def heap_pop(heap: Integers) -> int:
     return number
 
 
-def count_below(heap: Integers, key: int) -> int:
+@cython.cfunc
+def count_below(heap: Words, key: Word) -> Word:
     """Return how many items have a smaller key, visiting only those and their children."""
     count, node = 0, 1
     while True:

@@ -15,9 +15,10 @@ blocked by all older ones, so removing the oldest never wastes an indeterminate 
 `sweep_common.can_remove_leftovers`.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Word, Words
 from splitbrain.checkers.linearizability.queue.min_heap import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
@@ -44,16 +45,19 @@ from splitbrain.checkers.linearizability.queue.sweep_common import (
 )
 
 
-class Queue(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Queue:
     """Three binary heaps of operations by key, and a list. Element 0 of each is its length."""
 
-    waiting: Integers  # dequeues
-    held: Integers  # enqueues of elements that are dequeued at some point; dropped once they reach the top
-    leftovers: Integers
-    departed: Integers  # enqueues, in the order in which their elements left
+    waiting: Words  # dequeues
+    held: Words  # enqueues of elements that are dequeued at some point; dropped once they reach the top
+    leftovers: Words
+    departed: Words  # enqueues, in the order in which their elements left
 
 
-def sweep_queue(sweep: Sweep, queue: Queue, begin: int, end: int) -> int:
+@cython.ccall
+def sweep_queue(sweep: Sweep, queue: Queue, begin: Word, end: Word) -> Word:
     """Extend the linearization over the events from `begin` to `end`. Sets STUCK if a dequeue has no position."""
     sweep.scalars[WORK] = 0
     for event in range(begin, end):
@@ -86,7 +90,8 @@ def sweep_queue(sweep: Sweep, queue: Queue, begin: int, end: int) -> int:
     return end
 
 
-def serve_removals(sweep: Sweep, queue: Queue, event: int) -> None:
+@cython.cfunc
+def serve_removals(sweep: Sweep, queue: Queue, event: Word) -> None:
     """Linearize the waiting dequeues that nothing blocks.
 
     Blocking leftovers are removed by indeterminate dequeues if possible. A dequeue's enqueue is linearized first if it
@@ -114,7 +119,8 @@ def serve_removals(sweep: Sweep, queue: Queue, event: int) -> None:
         append_to_order(sweep, heap_pop(waiting))
 
 
-def reorder_fifo_adds(sweep: Sweep, departed: Integers, order: Integers, done: Integers, output: Integers) -> None:
+@cython.ccall
+def reorder_fifo_adds(sweep: Sweep, departed: Words, order: Words, done: Words, output: Words) -> None:
     """Copy the order to `output`, moving each enqueue before those of all elements that left later or never.
 
     It had been called by then; otherwise one of those elements would have blocked its dequeue.

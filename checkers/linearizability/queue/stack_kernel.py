@@ -18,10 +18,11 @@ Leftovers have no deadline. Those that join a block need indeterminate pops when
 found the stack empty.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Word, Words
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,
@@ -46,18 +47,21 @@ from splitbrain.checkers.linearizability.queue.sweep_common import (
 )
 
 
-class Stack(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Stack:
     """The blocks, each identified by the push of its lowest element. The ground has the number of operations."""
 
-    below: Integers  # of a block, the next block; of a push that joined one, the next push in it
-    highest: Integers  # push
-    since: Integers
-    ready: Integers  # the event by which all its pops have been called
-    leftovers: Integers  # how many it has
-    waiting: Integers  # a list of pops that found the stack empty
+    below: Words  # of a block, the next block; of a push that joined one, the next push in it
+    highest: Words  # push
+    since: Words
+    ready: Words  # the event by which all its pops have been called
+    leftovers: Words  # how many it has
+    waiting: Words  # a list of pops that found the stack empty
 
 
-def sweep_stack(sweep: Sweep, stack: Stack, begin: int, end: int) -> int:
+@cython.ccall
+def sweep_stack(sweep: Sweep, stack: Stack, begin: Word, end: Word) -> Word:
     """Extend the linearization over the events from `begin` to `end`. Sets STUCK if a pop has no position."""
     sweep.scalars[WORK] = 0
     for event in range(begin, end):
@@ -87,15 +91,16 @@ def sweep_stack(sweep: Sweep, stack: Stack, begin: int, end: int) -> int:
     return end
 
 
-def pop_deadline(sweep: Sweep, push: int) -> int:
+@cython.cfunc
+def pop_deadline(sweep: Sweep, push: Word) -> Word:
     """Return the event at which the pop of this push's element returns, or NEVER."""
     if push == len(sweep.role) or sweep.removal[sweep.value[push]] == NONE:
         return NEVER
-    event: int = sweep.ret[sweep.removal[sweep.value[push]]]
-    return event
+    return sweep.ret[sweep.removal[sweep.value[push]]]
 
 
-def linearize_push(sweep: Sweep, stack: Stack, push: int, event: int) -> None:
+@cython.cfunc
+def linearize_push(sweep: Sweep, stack: Stack, push: Word, event: Word) -> None:
     """Linearize a returning push: now, or just before the lowest block that its element sinks below.
 
     The element then joins the block below it or starts a new one.
@@ -122,7 +127,8 @@ def linearize_push(sweep: Sweep, stack: Stack, push: int, event: int) -> None:
         stack.ready[block] = max(stack.ready[block], sweep.call[pop])
 
 
-def pop_blocks(sweep: Sweep, stack: Stack, event: int) -> None:
+@cython.cfunc
+def pop_blocks(sweep: Sweep, stack: Stack, event: Word) -> None:
     """Pop the blocks that are ready and, if none is left, linearize the pops that found the stack empty."""
     ground, waiting = len(sweep.role), stack.waiting
     while sweep.scalars[TOP] != ground:

@@ -10,10 +10,11 @@ Functions with `begin` and `end` process that range of events and return the nex
 read the clock in between.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words
 
 IGNORED, ADD, REMOVE, EMPTY, INDETERMINATE = range(5)  # roles; the last two are removals without a value
 FIFO, LIFO, PRIORITY, UNORDERED = range(4)
@@ -32,26 +33,29 @@ TOP = 15  # the top block of a stack
 SCALAR_COUNT = 16
 
 
-class Sweep(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Sweep:
     """The arrays of a sweep. Those indexed by operation have one more element, which marks the end of the order."""
 
-    scalars: Integers
-    events: Integers
+    scalars: Words
+    events: Words
     # of each operation
-    role: Integers
-    value: Integers  # a number, ascending with the value in a priority queue
-    call: Integers
-    ret: Integers  # the event index of its return, or NEVER
-    previous: Integers  # in the linearization, which is a circular list; NONE until it is linearized
-    not_before: Integers  # the first event at which a removal may use indeterminate removals
-    owed: Integers  # indeterminate removals that it used on credit
+    role: Words
+    value: Words  # a number, ascending with the value in a priority queue
+    call: Words
+    ret: Words  # the event index of its return, or NEVER
+    previous: Words  # in the linearization, which is a circular list; NONE until it is linearized
+    not_before: Words  # the first event at which a removal may use indeterminate removals
+    owed: Words  # indeterminate removals that it used on credit
     # of each value
-    add: Integers  # or NONE, or REPEATED
-    removal: Integers  # or NONE
-    indeterminate: Integers  # the indeterminate removals, in call order
+    add: Words  # or NONE, or REPEATED
+    removal: Words  # or NONE
+    indeterminate: Words  # the indeterminate removals, in call order
 
 
-def match_operations(sweep: Sweep, stock: Integers, begin: int, end: int) -> int:
+@cython.ccall
+def match_operations(sweep: Sweep, stock: Words, begin: Word, end: Word) -> Word:
     """Find the add and the removal of each value. A removal is STUCK if its value was not added often enough.
 
     Also fills `call` and `ret`, and sets HAS_REPEATS. `stock` counts the adds of each value minus its removals.
@@ -79,9 +83,10 @@ def match_operations(sweep: Sweep, stock: Integers, begin: int, end: int) -> int
     return end
 
 
-def effective_role(sweep: Sweep, operation: int) -> int:
+@cython.cfunc
+def effective_role(sweep: Sweep, operation: Word) -> Word:
     """Return the role of an operation within the matched events. Values that were added twice are IGNORED."""
-    role: int = sweep.role[operation]
+    role = sweep.role[operation]
     if role >= REMOVE and sweep.ret[operation] == NEVER:
         return INDETERMINATE
     if role == EMPTY:
@@ -92,36 +97,42 @@ def effective_role(sweep: Sweep, operation: int) -> int:
     return role
 
 
-def is_second_call(sweep: Sweep, operation: int) -> bool:
+@cython.cfunc
+def is_second_call(sweep: Sweep, operation: Word) -> Bool:
     """Return whether this call is the later one of the two calls that add and remove its value."""
     add, removal = sweep.add[sweep.value[operation]], sweep.removal[sweep.value[operation]]
-    return bool(removal != NONE and operation == max(add, removal))
+    return removal != NONE and operation == max(add, removal)
 
 
-def insert_before(sweep: Sweep, operation: int, later: int) -> None:
+@cython.cfunc
+def insert_before(sweep: Sweep, operation: Word, later: Word) -> None:
     """Insert an operation into the linearization, just before `later`."""
     sweep.previous[operation] = sweep.previous[later]
     sweep.previous[later] = operation
 
 
-def append_to_order(sweep: Sweep, operation: int) -> None:
+@cython.cfunc
+def append_to_order(sweep: Sweep, operation: Word) -> None:
     """Append an operation to the linearization."""
     insert_before(sweep, operation, len(sweep.role))
 
 
-def append_item(items: Integers, item: int) -> None:
+@cython.cfunc
+def append_item(items: Words, item: Word) -> None:
     """Append to a list whose element 0 is its length."""
     items[0] += 1
     items[items[0]] = item
 
 
-def record_indeterminate(sweep: Sweep, removal: int) -> None:
+@cython.cfunc
+def record_indeterminate(sweep: Sweep, removal: Word) -> None:
     """Make an indeterminate removal available for removing a leftover."""
     sweep.indeterminate[sweep.scalars[CALLED]] = removal
     sweep.scalars[CALLED] += 1
 
 
-def can_remove_leftovers(sweep: Sweep, removal: int, leftovers: int, event: int) -> bool:
+@cython.cfunc
+def can_remove_leftovers(sweep: Sweep, removal: Word, leftovers: Word, event: Word) -> Bool:
     """Return whether indeterminate removals can now remove the `leftovers` elements that block `removal`.
 
     These must be gone before `removal` returns, but not necessarily now, and a more urgent removal may then run short.
@@ -146,6 +157,7 @@ def can_remove_leftovers(sweep: Sweep, removal: int, leftovers: int, event: int)
     return True
 
 
+@cython.cfunc
 def remove_leftover(sweep: Sweep) -> None:
     """Linearize the next unused indeterminate removal. Does nothing with ON_CREDIT."""
     if not sweep.scalars[ON_CREDIT]:
@@ -153,40 +165,43 @@ def remove_leftover(sweep: Sweep) -> None:
         sweep.scalars[USED] += 1
 
 
-def is_stuck(sweep: Sweep, removal: int) -> bool:
+@cython.cfunc
+def is_stuck(sweep: Sweep, removal: Word) -> Bool:
     """Return whether a returning removal is not linearized, or owes more indeterminate removals than exist.
 
     What it owes is added to USED first, so call this only once for each return.
     """
     sweep.scalars[USED] += sweep.owed[removal]
-    return bool(sweep.previous[removal] == NONE or sweep.scalars[USED] > sweep.scalars[CALLED])
+    return sweep.previous[removal] == NONE or sweep.scalars[USED] > sweep.scalars[CALLED]
 
 
-def blocker_key(sweep: Sweep, add: int) -> int:
+@cython.cfunc
+def blocker_key(sweep: Sweep, add: Word) -> Word:
     """Return the key of an added element. In a queue, a present element blocks all removals with a greater key."""
     discipline = sweep.scalars[DISCIPLINE]
-    key: int = sweep.ret[add] if discipline == FIFO else sweep.value[add] if discipline == PRIORITY else 0
-    return key
+    return sweep.ret[add] if discipline == FIFO else sweep.value[add] if discipline == PRIORITY else 0
 
 
-def removal_key(sweep: Sweep, removal: int) -> int:
+@cython.cfunc
+def removal_key(sweep: Sweep, removal: Word) -> Word:
     """Return the key of a removal, which is blocked by present elements with a smaller `blocker_key`."""
     if sweep.role[removal] == EMPTY:
         return LAST
     discipline, value = sweep.scalars[DISCIPLINE], sweep.value[removal]
-    key: int = sweep.call[sweep.add[value]] if discipline == FIFO else value if discipline == PRIORITY else 0
-    return key
+    return sweep.call[sweep.add[value]] if discipline == FIFO else value if discipline == PRIORITY else 0
 
 
-def blocks_removal(sweep: Sweep, add: int, stuck: int) -> bool:
+@cython.cfunc
+def blocks_removal(sweep: Sweep, add: Word, stuck: Word) -> Bool:
     """Return whether an element blocks the stuck removal. On a stack it does unless it can lie below throughout."""
     if sweep.scalars[DISCIPLINE] != LIFO or sweep.role[stuck] == EMPTY:
         return blocker_key(sweep, add) < removal_key(sweep, stuck)
     removal = sweep.removal[sweep.value[add]]
-    return bool(sweep.call[add] > sweep.scalars[SINCE] or (removal != NONE and sweep.ret[removal] <= sweep.ret[stuck]))
+    return sweep.call[add] > sweep.scalars[SINCE] or (removal != NONE and sweep.ret[removal] <= sweep.ret[stuck])
 
 
-def choose_blockers(sweep: Sweep, stuck: int, chosen: Integers, leftovers: Integers, begin: int, end: int) -> int:
+@cython.ccall
+def choose_blockers(sweep: Sweep, stuck: Word, chosen: Words, leftovers: Words, begin: Word, end: Word) -> Word:
     """Choose the fewest adds such that, from SINCE on, one of their elements certainly blocks the stuck removal.
 
     The nth leftover counts until the nth indeterminate removal is called: until then, one of the first n is present.
@@ -210,7 +225,8 @@ def choose_blockers(sweep: Sweep, stuck: int, chosen: Integers, leftovers: Integ
     return end
 
 
-def collect_operations_on_value(sweep: Sweep, value: int, output: Integers, begin: int, end: int) -> int:
+@cython.ccall
+def collect_operations_on_value(sweep: Sweep, value: Word, output: Words, begin: Word, end: Word) -> Word:
     """Append to `output` the adds of a value that were called, and its removals that returned."""
     for event in range(begin, end):
         code = sweep.events[event]
@@ -220,7 +236,8 @@ def collect_operations_on_value(sweep: Sweep, value: int, output: Integers, begi
     return end
 
 
-def find_last_return(sweep: Sweep, event: int) -> int:
+@cython.ccall
+def find_last_return(sweep: Sweep, event: Word) -> Word:
     """Return the event by which all completed removals that were called before `event` have returned."""
     last = event
     for earlier in range(event):
@@ -230,7 +247,8 @@ def find_last_return(sweep: Sweep, event: int) -> int:
     return last
 
 
-def write_order(sweep: Sweep, order: Integers) -> int:
+@cython.ccall
+def write_order(sweep: Sweep, order: Words) -> Word:
     """Write the linearization to the end of `order`, and return the index at which it begins."""
     first, operation = len(order), sweep.previous[len(sweep.role)]
     while operation != len(sweep.role):

@@ -13,14 +13,18 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where, map_columns
+from splitbrain.checkers.history.columnar.bulk_array_helpers import (
+    gather,
+    indexes_where,
+    map_columns,
+    sort_indexes,
+)
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.events import NO_VERSION
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
-from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register.encode_operations import (
     BLIND_FAILED_CAS,
@@ -38,13 +42,13 @@ NAME = "versions"
 MAX_VERSION = 1 << 61  # so that sort keys fit into a machine word
 
 
-def decide(operations: Sequence[Operation], model: Model, backend: Backend) -> Decision | None:
+def decide(operations: Sequence[Operation], model: Model) -> Decision | None:
     """Return the decision that follows from the versions, or None if they do not decide the history."""
     if not (isinstance(model.initial, tuple) and isinstance(model.initial[-1], int)):
         return None
     if (rows := encode_operations(operations, model.initial[0])) is None:
         return None
-    order, suspects = _order_by_version(rows, _extract_versions(operations), model.initial[1], backend)
+    order, suspects = _order_by_version(rows, _extract_versions(operations), model.initial[1])
     if order is None:
         is_long = isinstance(operations, RecordedOperations)  # the suspects may spare building all operations
         decision = _reject_by_pair(operations, suspects, model) if is_long else None
@@ -87,7 +91,7 @@ def _extract_versions(operations: Sequence[Operation]) -> "array[int]":
 
 
 def _order_by_version(
-    rows: RegisterRows, version: "array[int]", current: int, backend: Backend
+    rows: RegisterRows, version: "array[int]", current: int
 ) -> tuple[Sequence[int] | None, Sequence[int]]:
     """Return the indexes sorted by version if that is a linearization, filling gaps with indeterminate updates.
 
@@ -102,7 +106,7 @@ def _order_by_version(
         lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gather(role, returned)
     )
     indeterminate, order, last = _list_indeterminate_updates(rows, returned), array("q"), -1
-    for index in interruptible(backend.to_words(backend.gather(returned, backend.argsort(backend.view(keys))))):
+    for index in interruptible(gather(returned, sort_indexes(range(len(keys)), keys))):
         before, is_update = _value_before(rows, index), role[index] in (WRITE, CAS)
         while (gap := version[index] - is_update - current) > 0:
             legal = (

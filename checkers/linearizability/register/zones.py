@@ -14,17 +14,22 @@ The engine does not apply if a value that was read, or replaced by a cas, has tw
 counts as written), or if a failed cas does not report the actual value. With those, the problem is NP-complete.
 """
 
-from array import array
 from collections.abc import Iterable, Sequence
+from operator import ge, lt
 
 import msgspec
 
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, indexes_where
+from splitbrain.checkers.history.columnar.bulk_array_helpers import (
+    as_words,
+    gather,
+    indexes_where,
+    renumber,
+    sort_indexes,
+)
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.jit.load_backend import get_python_backend
-from splitbrain.checkers.jit.python_backend import Backend, Integers
+from splitbrain.checkers.kernels.words import Words, filled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
 from splitbrain.checkers.linearizability.register.encode_operations import (
@@ -45,11 +50,11 @@ class RegisterColumns(msgspec.Struct, frozen=True):
     `new` holds the result of a read or the value of a write. A cas replaces `old` by `new`.
     """
 
-    kind: Integers
-    old: Integers
-    new: Integers
-    call: Integers
-    ret: Integers
+    kind: Words
+    old: Words
+    new: Words
+    call: Words
+    ret: Words
     initial: int
     values: int
 
@@ -58,14 +63,14 @@ class RegisterAnswer(msgspec.Struct, frozen=True):
     """Whether the engine `applies`; if so, a `witness` (`count` positions) or a `core` with an explanation."""
 
     applies: bool
-    witness: Integers = None
+    witness: Words | None = None
     count: int = 0
     core: tuple[int, ...] = ()
     sentence: str = ""
 
 
 def build_columns(
-    operations: Sequence[Operation], initial: State, backend: Backend
+    operations: Sequence[Operation], initial: State
 ) -> tuple[RegisterColumns, Sequence[int]] | int | None:
     """Return the columns and the index of the operation in each row.
 
@@ -80,22 +85,19 @@ def build_columns(
         if kind[index] == FAILED_CAS and old[index] == new[index] and ret[index] != NEVER:
             return index
         kind[index] = k.READ
-    indexes = indexes_where(lambda kind, ret: (kind != k.READ) | (ret != NEVER), kind, ret)
+    indexes = indexes_where(lambda kind, ret: kind != k.READ or ret != NEVER, kind, ret)
     if len(indexes) < len(kind):
         kind, old, new, call, ret = (gather(column, indexes) for column in (kind, old, new, call, ret))
-    if values:
-        olds, news = backend.view(old), backend.view(new)
-    else:  # without a cas, nothing reads the old values, and the new ones stand in for them
-        numbers, values = backend.renumber(array("q", [start]), *((new, old) if k.CAS in kind else (new,)))
-        start, news, olds = int(numbers[0]), numbers[1 : len(new) + 1], numbers[len(numbers) - len(old) :]
-    return RegisterColumns(
-        backend.view(kind), olds, news, backend.view(call), backend.view(ret), start, values
-    ), indexes
+    if not values:  # without a cas, nothing reads the old values, and the new ones stand in for them
+        numbers, distinct = renumber(as_words([start]) + (new + old if k.CAS in kind else new))
+        start, values = numbers[0], len(distinct)
+        new, old = numbers[1 : len(new) + 1], numbers[len(numbers) - len(old) :]
+    return RegisterColumns(kind, old, new, call, ret, start, values), indexes
 
 
-def _is_read_only_cas(role: int, old: int, new: int) -> int:
-    """Return whether a cas leaves the value unchanged. Works on integers and on numpy arrays."""
-    return (role == FAILED_CAS) | (role == BLIND_FAILED_CAS) | (role == k.CAS) & (old == new)
+def _is_read_only_cas(role: int, old: int, new: int) -> bool:
+    """Return whether a cas leaves the value unchanged."""
+    return role in (FAILED_CAS, BLIND_FAILED_CAS) or (role == k.CAS and old == new)
 
 
 def seems_to_have_unique_values(history: History) -> bool:
@@ -106,20 +108,20 @@ def seems_to_have_unique_values(history: History) -> bool:
     return len(set(written)) * 4 >= len(written) * 3
 
 
-def decide(operations: Sequence[Operation], model: Model, backend: Backend) -> Decision | None:
+def decide(operations: Sequence[Operation], model: Model) -> Decision | None:
     """Return the decision about these operations, or None if the engine does not apply."""
-    columns = build_columns(operations, model.initial, backend) if model.single_value else None
+    columns = build_columns(operations, model.initial) if model.single_value else None
     if columns is None:
         return None
     if isinstance(columns, int):
         return Decision(
             Answer.NOT_LINEARIZABLE, NAME, core=[columns], sentence=FAILED_ON_EXPECTED_VALUE, blocked=columns
         )
-    answer, indexes = check_zones(columns[0], backend), columns[1]
+    answer, indexes = check_zones(columns[0]), columns[1]
     if not answer.applies:
         return None
     if answer.witness is not None:
-        order = backend.to_words(backend.gather(indexes, answer.witness[: answer.count]))
+        order = gather(indexes, answer.witness[: answer.count])
         return Decision(Answer.LINEARIZABLE, NAME, order=order)
     core = [indexes[row] for row in answer.core]
     returned = [index for index in core if operations[index].returned]
@@ -129,66 +131,65 @@ def decide(operations: Sequence[Operation], model: Model, backend: Backend) -> D
 
 def explain_contradiction(operations: Sequence[Operation], model: Model) -> str:
     """Return why these few operations contradict each other, or "" if the engine does not apply or allows them."""
-    decision = decide(operations, model, get_python_backend())
+    decision = decide(operations, model)
     return "" if decision is None else decision.sentence
 
 
-def check_zones(columns: RegisterColumns, backend: Backend) -> RegisterAnswer:
+def check_zones(columns: RegisterColumns) -> RegisterAnswer:
     """Return whether the columns are linearizable, with the evidence. O(n log n), about 15 words per operation.
 
     The answer has `applies` false if an observed value has several possible writers.
     """
     kind, old, new, call, ret, initial, values = msgspec.structs.astuple(columns)
-    compile_kernel, filled, count = backend.compile, backend.filled, len(kind)
+    count = len(kind)
 
     check_deadline(count)
     producer, consumer = filled(values, k.NONE), filled(values, k.NONE)
-    needed, culprits = filled(values, 0), filled(4, k.NONE)
-    status = compile_kernel(k.link_values)(
-        kind, old, new, ret, initial, producer, consumer, needed, filled(values + 1, 0), culprits
-    )
+    needed, culprits = filled(values), filled(4, k.NONE)
+    status = k.link_values(kind, old, new, ret, initial, producer, consumer, needed, filled(values + 1), culprits)
     if status == k.NOT_UNIQUE:
         return RegisterAnswer(applies=False)
-    observer = backend.array(needed)
+    observer = needed[:]
     if status != k.OK:
-        return _build_core(columns, producer, observer, status, backend.to_list(culprits))
+        return _build_core(columns, producer, observer, status, culprits)
     first, last = filled(values, k.NONE), filled(values, k.NONE)
-    compile_kernel(k.find_extreme_readers)(kind, new, call, ret, first, last)
+    k.find_extreme_readers(kind, new, call, ret, first, last)
 
     check_deadline(count)
-    start, low, high = filled(count + 1, 0), filled(count + 1, 0), filled(count + 1, 0)
-    chains = compile_kernel(k.build_chains)(
+    start, low, high = filled(count + 1), filled(count + 1), filled(count + 1)
+    chains = k.build_chains(
         kind, new, call, ret, initial, producer, consumer, needed, first, last, start, low, high, culprits
     )
     if chains < 0:
-        return _build_core(columns, producer, observer, ~chains, backend.to_list(culprits))
+        return _build_core(columns, producer, observer, ~chains, culprits)
 
     check_deadline(count)
-    earliest, latest = filled(chains, 0), filled(chains, 0)
-    compile_kernel(k.compute_zones)(chains, call, ret, low, high, earliest, latest)
-    forwards, backwards = backend.partition_intervals(earliest, latest)
-    status = compile_kernel(k.check_forward_zones)(forwards, earliest, latest, culprits)
-    major, minor = filled(chains, 0), filled(chains, 0)
+    earliest, latest = filled(chains), filled(chains)
+    k.compute_zones(chains, call, ret, low, high, earliest, latest)
+    forwards = sort_indexes(indexes_where(lt, earliest, latest), earliest)
+    backwards = sort_indexes(indexes_where(ge, earliest, latest), latest)
+    status = k.check_forward_zones(forwards, earliest, latest, culprits)
+    major, minor = filled(chains), filled(chains)
     if status == k.OK:
-        status = compile_kernel(k.check_backward_zones)(backwards, forwards, earliest, latest, major, minor, culprits)
+        status = k.check_backward_zones(backwards, forwards, earliest, latest, major, minor, culprits)
     if status != k.OK:
-        pair = [int(chain) for chain in backend.to_list(culprits)[:2]]
-        ends = [int(end) for chain in pair for end in (low[chain], high[chain])]
+        pair = culprits[:2]
+        ends = [end for chain in pair for end in (low[chain], high[chain])]
         return _build_core(columns, producer, observer, status, ends)
 
     check_deadline(count)
-    offset, grouped, witness = filled(values + 1, 0), filled(count, 0), filled(count, 0)
-    compile_kernel(k.group_reads)(kind, new, offset, grouped)
-    order = backend.argsort(major, minor)
+    offset, grouped, witness = filled(values + 1), filled(count), filled(count)
+    k.group_reads(kind, new, offset, grouped)
+    order = sort_indexes(sort_indexes(range(chains), minor), major)
     check_deadline(count)
-    length = compile_kernel(k.write_witness)(order, start, initial, new, consumer, needed, offset, grouped, witness)
-    wrong = compile_kernel(k.replay_witness)(witness, length, kind, old, new, call, ret, initial, filled(count, 0))
+    length = k.write_witness(order, start, initial, new, consumer, needed, offset, grouped, witness)
+    wrong = k.replay_witness(witness, length, kind, old, new, call, ret, initial, filled(count))
     assert wrong == -1, f"the witness fails at operation {wrong}"
-    return RegisterAnswer(applies=True, witness=witness, count=int(length))
+    return RegisterAnswer(applies=True, witness=witness, count=length)
 
 
 def _build_core(
-    columns: RegisterColumns, producer: Integers, observer: Integers, code: int, culprits: Iterable[int]
+    columns: RegisterColumns, producer: Words, observer: Words, code: int, culprits: Iterable[int]
 ) -> RegisterAnswer:
     """Return a negative answer whose core is the culprits and everything that they depend on.
 
@@ -197,16 +198,16 @@ def _build_core(
     """
     if code == k.CAS_CYCLE:
         culprits = _find_cas_cycle(columns, producer, next(iter(culprits)))
-    core = dict.fromkeys(index for index in map(int, culprits) if index >= 0)
+    core = dict.fromkeys(index for index in culprits if index >= 0)
     waiting = list(core)
     while waiting:
         operation = waiting.pop()
         kind, dependencies = columns.kind[operation], []
         if kind != k.WRITE:
             observed = columns.new[operation] if kind == k.READ else columns.old[operation]
-            dependencies.append(int(producer[observed]))
+            dependencies.append(producer[observed])
         if columns.ret[operation] == NEVER:
-            dependencies.append(int(observer[columns.new[operation]]) - 1)
+            dependencies.append(observer[columns.new[operation]] - 1)
         for other in dependencies:
             if other >= 0 and other not in core:
                 core[other] = None
@@ -214,13 +215,13 @@ def _build_core(
     return RegisterAnswer(applies=True, core=tuple(sorted(core)), sentence=SENTENCES[code])
 
 
-def _find_cas_cycle(columns: RegisterColumns, producer: Integers, operation: int) -> list[int]:
+def _find_cas_cycle(columns: RegisterColumns, producer: Words, operation: int) -> list[int]:
     """Return a cycle of cas, each of which expects the value that the next one wrote."""
     path: list[int] = []
     while operation not in path:
         path.append(operation)
         value = columns.new[operation] if columns.kind[operation] == k.READ else columns.old[operation]
-        operation = int(producer[value])
+        operation = producer[value]
     return path[path.index(operation) :]
 
 

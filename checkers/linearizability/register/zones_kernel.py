@@ -4,7 +4,8 @@ An operation is its index in call order, a value is a number, and INIT stands fo
 value. `call` and `ret` hold the ranks of each operation's call and return.
 """
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words
 
 READ, WRITE, CAS = 0, 1, 2
 NONE, INIT, MANY = -1, -2, -3
@@ -16,10 +17,11 @@ BEFORE_ALL = -1
 OK, NOT_UNIQUE, NEVER_WRITTEN, CONSUMED_TWICE, CAS_CYCLE, CHAIN_ORDER, OVERLAP, NESTED = 0, 1, 2, 3, 4, 5, 6, 7
 
 
+@cython.ccall
 def link_values(
-    kind: Integers, old: Integers, new: Integers, ret: Integers, initial: int,
-    producer: Integers, consumer: Integers, needed: Integers, stack: Integers, culprits: Integers,
-) -> int:  # fmt: skip
+    kind: Words, old: Words, new: Words, ret: Words, initial: Word,
+    producer: Words, consumer: Words, needed: Words, stack: Words, culprits: Words,
+) -> Word:  # fmt: skip
     """Find the operation that wrote each observed value, and the cas that replaced it. Return a status code.
 
     `needed[value]` becomes 1 + the index of an operation that observed the value.
@@ -67,9 +69,8 @@ def link_values(
     return OK
 
 
-def find_extreme_readers(
-    kind: Integers, new: Integers, call: Integers, ret: Integers, first: Integers, last: Integers
-) -> None:
+@cython.ccall
+def find_extreme_readers(kind: Words, new: Words, call: Words, ret: Words, first: Words, last: Words) -> None:
     """Find, for each value, the reader that returned first and the one that was called last."""
     for operation in range(len(kind)):
         if kind[operation] == READ:
@@ -79,11 +80,12 @@ def find_extreme_readers(
             last[value] = operation  # operations are in order of their calls
 
 
+@cython.ccall
 def build_chains(
-    kind: Integers, new: Integers, call: Integers, ret: Integers, initial: int,
-    producer: Integers, consumer: Integers, needed: Integers, first: Integers, last: Integers,
-    start: Integers, low: Integers, high: Integers, culprits: Integers,
-) -> int:  # fmt: skip
+    kind: Words, new: Words, call: Words, ret: Words, initial: Word,
+    producer: Words, consumer: Words, needed: Words, first: Words, last: Words,
+    start: Words, low: Words, high: Words, culprits: Words,
+) -> Word:  # fmt: skip
     """Build the chains, each from a blind write or INIT through the cas that follow. Return their number, or ~status.
 
     `low` is the operation of a chain that returned first, and `high` the one that was called last, or INIT. `needed`
@@ -92,7 +94,8 @@ def build_chains(
     count = 0
     for begin in range(-1, len(kind)):
         if begin == -1:
-            operation, value, is_unobserved = INIT, initial, needed[initial] == 0
+            operation, value = INIT, initial
+            is_unobserved: Bool = needed[initial] == 0
         else:
             if kind[begin] != WRITE:
                 continue
@@ -136,19 +139,18 @@ def build_chains(
     return count
 
 
+@cython.ccall
 def compute_zones(
-    count: int, call: Integers, ret: Integers, low: Integers, high: Integers, earliest: Integers, latest: Integers
-) -> int:
-    """Store the first return and the last call of every chain, its zone. Return the number of forward zones."""
-    forward = 0
+    count: Word, call: Words, ret: Words, low: Words, high: Words, earliest: Words, latest: Words
+) -> None:
+    """Store the first return and the last call of every chain, its zone."""
     for chain in range(count):
         earliest[chain] = BEFORE_ALL if low[chain] == INIT else ret[low[chain]]
         latest[chain] = BEFORE_ALL if high[chain] == INIT else call[high[chain]]
-        forward += earliest[chain] < latest[chain]
-    return forward
 
 
-def check_forward_zones(forwards: Integers, earliest: Integers, latest: Integers, culprits: Integers) -> int:
+@cython.ccall
+def check_forward_zones(forwards: Words, earliest: Words, latest: Words, culprits: Words) -> Word:
     """Return OVERLAP if two forward chains, in order of `earliest`, must be current at the same time."""
     for index in range(1, len(forwards)):
         if earliest[forwards[index]] < latest[forwards[index - 1]]:
@@ -157,10 +159,11 @@ def check_forward_zones(forwards: Integers, earliest: Integers, latest: Integers
     return OK
 
 
+@cython.ccall
 def check_backward_zones(
-    order: Integers, forwards: Integers, earliest: Integers, latest: Integers,
-    major: Integers, minor: Integers, culprits: Integers,
-) -> int:  # fmt: skip
+    order: Words, forwards: Words, earliest: Words, latest: Words,
+    major: Words, minor: Words, culprits: Words,
+) -> Word:  # fmt: skip
     """Return NESTED if a backward zone lies inside a forward zone. Otherwise store the sort keys of a witness.
 
     `order` holds the backward chains by `latest`. With m for `earliest` and M for `latest`, the keys are (2m, 0) for a
@@ -184,7 +187,8 @@ def check_backward_zones(
     return OK
 
 
-def group_reads(kind: Integers, new: Integers, offset: Integers, grouped: Integers) -> None:
+@cython.ccall
+def group_reads(kind: Words, new: Words, offset: Words, grouped: Words) -> None:
     """Group the reads by value, in order of calls. Group v ends at `offset[v]`, where group v + 1 begins."""
     for operation in range(len(kind)):
         if kind[operation] == READ:
@@ -197,10 +201,11 @@ def group_reads(kind: Integers, new: Integers, offset: Integers, grouped: Intege
             offset[new[operation]] += 1
 
 
+@cython.ccall
 def write_witness(
-    order: Integers, start: Integers, initial: int, new: Integers, consumer: Integers, needed: Integers,
-    offset: Integers, grouped: Integers, witness: Integers,
-) -> int:  # fmt: skip
+    order: Words, start: Words, initial: Word, new: Words, consumer: Words, needed: Words,
+    offset: Words, grouped: Words, witness: Words,
+) -> Word:  # fmt: skip
     """Write the chains in `order` to `witness`, each update followed by its readers. Return the length."""
     count = 0
     for chain in order:
@@ -222,14 +227,15 @@ def write_witness(
     return count
 
 
+@cython.ccall
 def replay_witness(
-    witness: Integers, count: int, kind: Integers, old: Integers, new: Integers, call: Integers, ret: Integers,
-    initial: int, linearized: Integers,
-) -> int:  # fmt: skip
+    witness: Words, count: Word, kind: Words, old: Words, new: Words, call: Words, ret: Words,
+    initial: Word, linearized: Words,
+) -> Word:  # fmt: skip
     """Return -1 if the witness is a linearization, or else the first wrong operation. Does not use the chains."""
     state, latest = initial, BEFORE_ALL
     for index in range(count):
-        operation: int = witness[index]
+        operation = witness[index]
         if linearized[operation] or ret[operation] < latest:
             return operation
         linearized[operation] = 1

@@ -4,10 +4,8 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.jit.load_backend import get_python_backend
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.kernels.extensions import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.search.backends import is_search_ready, select_backend
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
 from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
@@ -18,34 +16,15 @@ from splitbrain.checkers.models import Model
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 
-MAX_INTERPRETED_STEPS = 100_000  # about a second, after which loading the compiled loops pays off
 
+def decide(history: History, model: Model, meter: Meter, precheck: Precheck | None) -> Decision:
+    """Search the whole history and return the decision.
 
-def decide(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
-    """Search interpreted for a short while, then compiled if numba is installed, and return the decision.
-
-    `precheck` tries to reject the history quickly, without searching all of it. Without `meter.may_compile`, it stays
-    interpreted unless the compiled search is ready.
-    """
-    if not backend.compiled:
-        limited_meter = meter.part(steps=meter.at_most(MAX_INTERPRETED_STEPS))
-        decision = _run_search(history, model, limited_meter, backend, precheck)
-        has_budget = meter.spend(limited_meter.steps) and meter.read_clock()
-        if decision.answer is not Answer.OUT_OF_BUDGET or not has_budget:
-            return decision
-        backend = select_backend(len(history), load=meter.may_compile or not meter.is_late)
-    if not (meter.may_compile or is_search_ready(backend)):
-        backend = get_python_backend()
-    return _run_search(history, model, meter, backend, precheck)
-
-
-def _run_search(history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None) -> Decision:
-    """Search the whole history on one backend, and return the decision.
-
-    It is OUT_OF_BUDGET if the layout alone exceeds the memory budget.
+    `precheck` tries to reject the history quickly, without searching all of it. The answer is OUT_OF_BUDGET if the
+    layout alone exceeds the memory budget.
     """
     try:
-        search = _create_search(history, model, meter, backend, precheck)
+        search = _create_search(history, model, meter, precheck)
     except MemoryBudgetError as error:
         meter.spend(0, error.size)
         progress = f"0 of {len(history.columns.events)} events, whose layout alone needs {error.size} bytes"
@@ -53,46 +32,37 @@ def _run_search(history: History, model: Model, meter: Meter, backend: Backend, 
     return search.decide(meter)
 
 
-def create_string_search(
-    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck
-) -> FrontierSearch | None:
+def create_string_search(history: History, model: Model, meter: Meter, precheck: Precheck) -> FrontierSearch | None:
     """Return one search for all keys, or None if the states are not strings or the memory budget is too small."""
     try:
         require_memory(BYTES_PER_KIND * len(history), meter.bytes_left)
-        strings = StringStates.for_history(history, model, backend)
+        strings = StringStates.for_history(history, model)
         if strings is None:
             return None
-        return FrontierSearch(
-            history.columns, strings, backend, by_key=True, precheck=precheck, max_bytes=meter.bytes_left
-        )
+        return FrontierSearch(history.columns, strings, by_key=True, precheck=precheck, max_bytes=meter.bytes_left)
     except MemoryBudgetError:  # other engines may need less
         return None
 
 
-def try_create_search(
-    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck
-) -> FrontierSearch | None:
+def try_create_search(history: History, model: Model, meter: Meter, precheck: Precheck) -> FrontierSearch | None:
     """Return a search of the whole history, or None if the memory budget is too small."""
     try:
-        return _create_search(history, model, meter, backend, precheck)
+        return _create_search(history, model, meter, precheck)
     except MemoryBudgetError:
         return None
 
 
-def _create_search(
-    history: History, model: Model, meter: Meter, backend: Backend, precheck: Precheck | None
-) -> FrontierSearch:
+def _create_search(history: History, model: Model, meter: Meter, precheck: Precheck | None) -> FrontierSearch:
     """Return a search of the whole history, with the fastest representation of states. Raises MemoryBudgetError."""
     columns, max_bytes = history.columns, meter.bytes_left
     require_memory(BYTES_PER_KIND * len(columns.kinds), max_bytes)
-    vectors = (
-        VectorStates.for_history(columns, model, backend) if backend.compiled else None
-    )  # interpreted, a table is faster
-    source = vectors or StringStates.for_history(history, model, backend) or get_state_table(history, model, backend)
+    # In plain Python, looking a transition up in a table is faster than executing its bytecode.
+    vectors = VectorStates.for_history(columns, model) if is_compiled("search") else None
+    source = vectors or StringStates.for_history(history, model) or get_state_table(history, model)
 
     def create_dfs() -> "DepthFirstSearch":
         from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
 
         return DepthFirstSearch(history, model, vectors)
 
-    return FrontierSearch(columns, source, backend, create_dfs=create_dfs, precheck=precheck, max_bytes=max_bytes)
+    return FrontierSearch(columns, source, create_dfs=create_dfs, precheck=precheck, max_bytes=max_bytes)

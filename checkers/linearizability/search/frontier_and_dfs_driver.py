@@ -8,20 +8,23 @@ kinds of passes:
 
 They alternate, each wider or longer than the last of its kind, because a history that one kind decides immediately may
 keep the other busy forever. If both take long, a depth-first search (`resumable_dfs`) gets turns as well. If the
-depth-first search is compiled it runs first, except on models that suit the frontier.
+depth-first search executes bytecode it runs first, except on models that suit the frontier.
 """
 
 from collections.abc import Callable
+from functools import partial
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.budget import Meter, estimate_size
+from splitbrain.checkers.budget import BudgetExceededError, Meter, estimate_size
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.kernels.extensions import is_compiled
+from splitbrain.checkers.kernels.words import WORD_BYTES
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.prechecks import FEW_STATES, UNSATISFIABLE, find_unsatisfiable
+from splitbrain.checkers.linearizability.prechecks import UNSATISFIABLE, find_unsatisfiable
 from splitbrain.checkers.linearizability.search.history_layout import Layout, States
 from splitbrain.checkers.linearizability.search.kernels import frontier as k
+from splitbrain.checkers.linearizability.search.kernels.bytecode import UNKNOWN_STATE
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import TRIE_WORDS
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
@@ -55,11 +58,12 @@ DFS_MEMORY_SHARE = 0.25  # of the bytes left
 FINAL_STATUSES = (k.FINISHED, k.NO_SURVIVOR)  # a pass with one of these cannot be resumed
 MAX_STATES_COLLECTED, MAX_STATES_SORTED = 10_000, 5
 MAX_STATE_BYTES = 500_000  # of all states; printing more would outlast the time limit
-BYTES_PER_CELL = 300  # of the table
+BYTES_PER_CELL = 128  # of the table, just after it has grown
 BYTES_PER_STATE = 200  # on top of the state itself
 EARLY_PRECHECK_MIN_EVENTS = 400  # with this many, unsatisfiable operations are sought before the first pass
 STEPS_BETWEEN_PAUSES = 2000
-STEPS_UNTIL_RULES = 4000  # of one pass, beyond one for each event, after which rules are tried out of turn
+STEPS_UNTIL_RULES = 4000  # of one pass, beyond its allowance for each event, after which rules are tried out of turn
+COMPILED_STEPS_PER_EVENT = 10  # that allowance, if no step calls Python; about what the rules would cost
 
 Precheck = Callable[[int, bool], Decision | None]
 """`precheck(key_index, check_parts)` tries to reject a key quickly, without searching its whole history."""
@@ -72,7 +76,6 @@ class FrontierSearch:
         self,
         columns: Columns,
         source: States,
-        backend: Backend,
         *,
         by_key: bool = False,
         create_dfs: "Callable[[], DepthFirstSearch] | None" = None,
@@ -87,11 +90,11 @@ class FrontierSearch:
         self._dfs: DepthFirstSearch | None = None
         self._dfs_steps = self._dfs_bytes = self._cells = 0
         self._prefers_dfs = isinstance(source, VectorStates) and source.model.datatype not in FRONTIER_FIRST_DATATYPES
+        self._steps_per_event = COMPILED_STEPS_PER_EVENT if isinstance(source, VectorStates) else 1
         self.states_source = source
-        self.backend = backend
-        self.name = "compiled search" if backend.compiled else "search"
+        self.name = "compiled search" if is_compiled("search") else "search"
         self.keys = len(columns.keys) if by_key else 1
-        self.layout = Layout(columns, source, backend, self.keys, max_bytes)
+        self.layout = Layout(columns, source, self.keys, max_bytes)
         self._answers: dict[int, Answer] = {}
         self._decisions: dict[int, Decision] = {}
         self._outside_decision: Decision | None = None  # from a precheck or the depth-first search, not from a pass
@@ -262,10 +265,12 @@ class FrontierSearch:
         layout = self.layout
         meter.bytes += layout.bytes + layout.state_bytes
         first = steps = layout.scalars.steps
-        has_budget = True
+        has_budget, compute_transition = True, partial(self._compute_transition, meter)
         while has_budget:
             before, left, key = steps, meter.steps_left, self._current_key
-            status = layout.run(min(STEPS_BETWEEN_PAUSES, STEPS_BETWEEN_PAUSES if left is None else left))
+            status = layout.run(
+                min(STEPS_BETWEEN_PAUSES, STEPS_BETWEEN_PAUSES if left is None else left), compute_transition
+            )
             steps = layout.scalars.steps
             first = first if key == self._current_key else steps
             has_budget = meter.spend(steps - before) and meter.read_clock()
@@ -277,7 +282,7 @@ class FrontierSearch:
                 break
             if (
                 has_budget
-                and steps - first > STEPS_UNTIL_RULES + layout.scalars.event
+                and steps - first > STEPS_UNTIL_RULES + self._steps_per_event * layout.scalars.event
                 and self._try_precheck(self._current_key, RULES_TURN)
             ):
                 break
@@ -285,18 +290,19 @@ class FrontierSearch:
         return status, has_budget or status in FINAL_STATUSES
 
     def _serve_request(self, status: int, meter: Meter) -> bool:
-        """Provide the transition or the memory for which the kernel stopped. Return whether any budget is left."""
+        """Provide the memory for which the kernel stopped. Return whether any budget is left."""
         if status == k.NEEDS_TRANSITION and isinstance(self.states_source, VectorStates):
             pool = self.states_source.pool
             return _grow_within_budget(pool.grow, pool.bytes, 2 * pool.bytes, meter)
         if status == k.NEEDS_TRANSITION:
-            return self._compute_transitions(self.layout.scalars.missing_kind, self.layout.scalars.missing_state, meter)
+            assert isinstance(self.states_source, StateTable), "a trie has all transitions"
+            self.states_source.grow()
         if status == k.NEEDS_CAPACITY:
             return _grow_within_budget(self.layout.grow, self.layout.bytes, self.layout.bytes_when_grown, meter)
         if status == k.NEEDS_TRIE_NODES:
             assert isinstance(self.states_source, StringStates), "only a trie runs out of nodes"
             self.states_source.grow()
-            return meter.spend(0, self.backend.word_bytes * TRIE_WORDS * self.states_source.capacity)
+            return meter.spend(0, WORD_BYTES * TRIE_WORDS * self.states_source.capacity)
         return True
 
     def _describe_failure(self, answer: Answer) -> Decision:
@@ -310,21 +316,19 @@ class FrontierSearch:
         progress = f"{reached}, up to {widest} configurations"
         return Decision(answer, self.name, states=states, progress=progress)
 
-    def _compute_transitions(self, kind: int, state: int, meter: Meter) -> bool:
-        """Compute the missing transition and, while states are few, those of all pending operations.
-
-        Returns whether any budget is left after charging for the new states and cells.
-        """
+    def _compute_transition(self, meter: Meter, kind: int, state: int) -> int:
+        """Return the next state for the table, and charge for it. UNKNOWN_STATE if there is no room or no budget."""
         source = self.states_source
-        assert isinstance(source, StateTable), "a trie has all transitions"
-        before, states = len(source.table), len(source.states)
-        source.step(kind, state)
-        if len(source.states) <= FEW_STATES:
-            for other in self.layout.pending_kinds():
-                source.step(other, state)
-        self._cells += len(source.table) - before
-        new = sum(BYTES_PER_STATE + estimate_size(state) for state in source.states[states:])
-        return meter.spend(0, new + BYTES_PER_CELL * (len(source.table) - before))
+        assert isinstance(source, StateTable), "only a table lacks transitions"
+        if source.is_full or not meter.read_clock():
+            return UNKNOWN_STATE
+        states, size = len(source.states), BYTES_PER_CELL
+        after = source.step(kind, state)
+        if after == states:
+            size += BYTES_PER_STATE + estimate_size(source.states[after])
+        self._cells += 1
+        meter.spend(0, size)
+        return after
 
     def _collect_states(self, limit: int | None) -> tuple[State, ...]:
         """Return the states at the current return, the first `limit` sorted by `repr`; () if they are too large."""
@@ -344,7 +348,10 @@ class FrontierSearch:
 def _grow_within_budget(grow: Callable[[], None], old: int, new: int, meter: Meter) -> bool:
     """Call `grow` if the memory budget can hold both the `old` and the `new` bytes. Return whether it can."""
     has_budget = meter.spend(0, new)
-    if has_budget:
-        grow()
+    try:
+        if has_budget:
+            grow()
+    except BudgetExceededError:  # the caller reports how far the search got
+        has_budget = False
     meter.bytes -= old if has_budget else new
     return has_budget

@@ -1,15 +1,21 @@
 """Lay out a history in the arrays of the frontier search, and translate the results back to its operations."""
 
+from collections.abc import Callable, Sequence
+
+from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.jit.python_backend import Backend
-from splitbrain.checkers.linearizability.search.backends import memory_class
+from splitbrain.checkers.kernels.words import WORD_BYTES
+from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import load_history, search_keys
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,
     SLOT_BITS,
+    Scalars,
+    Search,
     Sizes,
     count_words,
 )
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
+from splitbrain.checkers.linearizability.search.search_memory import allocate_arrays, enlarge_arrays
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
 from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
@@ -36,38 +42,43 @@ def require_memory(size: int, max_bytes: int | None) -> None:
 class Layout:
     """The memory of a search. Keys are numbered in order of size, the smallest first."""
 
-    def __init__(self, columns: Columns, source: States, backend: Backend, keys: int, max_bytes: int | None) -> None:
+    def __init__(self, columns: Columns, source: States, keys: int, max_bytes: int | None) -> None:
         """Allocate the arrays and load the history. Raises MemoryBudgetError."""
-        self.states_source, self.backend = source, backend
+        self.states_source = source
         count, events = len(columns.key), len(columns.events)
         if isinstance(source, StringStates):
-            kind, kinds = backend.view(source.kind), count
+            kind, kinds = source.kind, count
         else:
-            kind, kinds = backend.view(columns.kind), len(columns.kinds)
+            kind, kinds = columns.kind, len(columns.kinds)
         self.state_bytes = BYTES_PER_KIND * kinds
         if isinstance(source, StateTable):
-            kind, kinds = backend.gather(source.register_kinds(columns), kind), len(source.kinds)
+            kind, kinds = gather(source.register_kinds(columns), kind), len(source.kinds)
         classes = min(2 * count - events, kinds)  # operations without a return are indeterminate
         capacity = INITIAL_CAPACITY
         while capacity > MIN_CAPACITY and capacity * (CONFIGURATION_WORDS + classes) > MAX_INITIAL_WORDS:
             capacity //= 2
         self._sizes = sizes = Sizes(kinds, count, events, keys, classes, min(count, SLOT_BITS), capacity)
         if max_bytes is not None:
-            require_memory(self.state_bytes + count_words(sizes) * backend.word_bytes, max_bytes)
-        self._memory = memory_class(backend)(sizes)
-        self.scalars = scalars = self._memory.scalars
-        scalars.has_string_states, scalars.has_vector_states = (
-            int(isinstance(source, StringStates)),
-            int(isinstance(source, VectorStates)),
-        )
+            require_memory(self.state_bytes + count_words(sizes) * WORD_BYTES, max_bytes)
+        self.scalars = scalars = Scalars(*sizes)
+        scalars.has_string_states = isinstance(source, StringStates)
+        scalars.has_vector_states = isinstance(source, VectorStates)
         scalars.initial = FIRST if scalars.has_vector_states else 0
         scalars.initial_string, scalars.initial_string_end = source.initial_string
-        self._memory.load_history(source.flags, source.footprints, kind, columns.key, columns.events)
+        self._arrays = allocate_arrays(sizes)
+        self._search = self._bind_arrays()
+        load_history(self._search, source.flags, source.footprints, kind, columns.key, columns.events)
+
+    def _bind_arrays(self) -> Search:
+        """Return the record through which the kernels access the current arrays."""
+        source = self.states_source
+        self._bound = table, trie = source.words, source.trie
+        return Search(self.scalars, table, trie, source.rows, source.shape_flags, source.blob, **self._arrays)
 
     @property
     def bytes(self) -> int:
         """The bytes that the search's arrays currently take."""
-        return self._memory.words * self.backend.word_bytes
+        return count_words(self._sizes) * WORD_BYTES
 
     def skip_key(self) -> None:
         """Abandon the current key, and continue with the next."""
@@ -84,11 +95,17 @@ class Layout:
         scalars.width, scalars.pass_limit = width, scalars.steps + steps_per_event * scalars.event_count
         scalars.pass_begun, scalars.saves_writes = 0, int(saves_writes)
 
-    def run(self, max_steps: int) -> int:
+    def run(self, max_steps: int, compute_transition: Callable[[int, int], int]) -> int:
         """Run for about that many steps at most, and return why the search stopped."""
-        source = self.states_source
+        source, search = self.states_source, self._search
         self.scalars.step_limit = self.scalars.steps + max_steps
-        return self._memory.run(source.words, source.rows, source.shape_flags, source.blob)
+        if source.words is not self._bound[0] or source.trie is not self._bound[1]:  # one of them has grown
+            self._bound = search.table, search.trie = source.words, source.trie
+        search.compute_transition = compute_transition
+        try:
+            return search_keys(search)
+        finally:
+            search.compute_transition = None  # a reference cycle would keep the arrays alive
 
     @property
     def _grown_sizes(self) -> Sizes:
@@ -100,47 +117,39 @@ class Layout:
     @property
     def bytes_when_grown(self) -> int:
         """The bytes that the search's arrays would take after `grow`."""
-        return count_words(self._grown_sizes) * self.backend.word_bytes
+        return count_words(self._grown_sizes) * WORD_BYTES
 
     def grow(self) -> None:
         """Add slots for all pending operations, or double the capacity. The current return is processed again."""
-        self._sizes = self._grown_sizes
-        self._memory.resize(self._sizes)
-        self.scalars = scalars = self._memory.scalars
+        scalars, sizes = self.scalars, self._grown_sizes
+        del self._search  # an array cannot grow while there is a view of it
+        try:
+            enlarge_arrays(self._arrays, sizes)
+        finally:
+            self._search = self._bind_arrays()
+        self._sizes, scalars.slots, scalars.capacity = sizes, sizes.slots, sizes.capacity
         scalars.configuration_count = scalars.first_new
         scalars.returning = 0
 
-    def pending_kinds(self) -> list[int]:
-        """Return the kinds of the pending operations."""
-        kinds, mask = self._memory.array("slot_kind"), self._memory.array("pending")
-        return [
-            int(kinds[slot])
-            for slot in range(self.scalars.max_pending)
-            if mask[slot // SLOT_BITS] >> slot % SLOT_BITS & 1
-        ]
-
     def current_states(self, limit: int) -> set[int]:
         """Return the numbers of the states at the current return, looking at no more than `limit` configurations."""
-        state, work, backend = self._memory.array("state"), self._memory.array("worklist"), self.backend
-        return {*backend.to_list(backend.gather(state, work[: min(self.scalars.worklist_size, limit)]))}
+        return {*gather(self._arrays["state"], self._arrays["worklist"][: min(self.scalars.worklist_size, limit)])}
 
     def returning_operation(self) -> int:
         """Return the index of the returning operation among the operations of its key."""
-        return ~int(self._memory.array("events")[self.scalars.event]) - self._first_operation(self.scalars.key)
+        return ~self._arrays["events"][self.scalars.event] - self._first_operation(self.scalars.key)
 
-    def witness(self, key: int) -> list[int]:
+    def witness(self, key: int) -> Sequence[int]:
         """Return the witness of a key as indexes into its operations."""
-        array, first = self._memory.array, self._first_operation(key)
-        order = self.backend.to_list(array("order")[first : first + int(array("order_length")[key])])
+        first = self._first_operation(key)
+        order = self._arrays["order"][first : first + self._arrays["order_length"][key]]
         return [operation - first for operation in order] if first else order
 
     def concatenate_witnesses(self, keys: int) -> list[int]:
         """Return the witnesses of the first `keys` keys, concatenated, as indexes into all their operations."""
-        order, firsts, sizes = (
-            self.backend.to_list(self._memory.array(name)) for name in ("order", "first_operation", "order_length")
-        )
+        order, firsts, sizes = (self._arrays[name] for name in ("order", "first_operation", "order_length"))
         return [index for key in range(keys) for index in order[firsts[key] : firsts[key] + sizes[key]]]
 
     def _first_operation(self, key: int) -> int:
         """Return the number of the first operation on a key."""
-        return int(self._memory.array("first_operation")[key]) if key else 0
+        return self._arrays["first_operation"][key] if key else 0

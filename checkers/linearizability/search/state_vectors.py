@@ -5,10 +5,12 @@ from itertools import accumulate, chain
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.python_backend import Backend, Integers
+from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
 from splitbrain.checkers.linearizability.search.vector_set_memory import VectorPool
@@ -21,26 +23,24 @@ if TYPE_CHECKING:
 class VectorStates:
     """The bytecode for the operations of one history, in `rows`, and the states that it has reached."""
 
-    initial_string = (0, 0)  # unused, like `shape_flags` and `blob`; only `StringStates` needs them
+    # Only `StringStates` needs these.
+    initial_string, trie, shape_flags, blob = (0, 0), allocate_trie(0), filled(0), b""
 
-    def __init__(
-        self, model: Model, encoding: "Encoding", kinds: Sequence[Operation], flags: Sequence[int], backend: Backend
-    ) -> None:
-        self.model, self.encoding, self.backend = model, encoding, backend
+    def __init__(self, model: Model, encoding: "Encoding", kinds: Sequence[Operation], flags: Sequence[int]) -> None:
+        self.model, self.encoding = model, encoding
         relevant = iter(encoding.programs)
         programs = [() if kind_flag == IRRELEVANT else next(relevant) for kind_flag in flags]
         offsets = accumulate(map(len, programs), initial=len(programs) + 1)
         keys, footprint_numbers = sorted(encoding.table), Interner()
-        table = len(keys), *keys, *map(encoding.table.get, keys)
-        self.rows = backend.array([*offsets, *chain.from_iterable(interruptible(programs)), *table])
-        self.flags, self.footprints = backend.array(flags), backend.filled(len(flags), 0)
+        table = len(keys), *keys, *map(encoding.table.__getitem__, keys)
+        self.rows = as_words([*offsets, *chain.from_iterable(interruptible(programs)), *table])
+        self.flags, self.footprints = as_words(flags), filled(len(flags))
         if model.footprint:
-            self.footprints = backend.array([footprint_numbers[model.footprint(kind)] for kind in interruptible(kinds)])
-        self.shape_flags, self.blob = backend.filled(0, 0), backend.view_bytes(b"")
-        self.pool = VectorPool(encoding.initial, backend)
+            self.footprints = as_words([footprint_numbers[model.footprint(kind)] for kind in interruptible(kinds)])
+        self.pool = VectorPool(encoding.initial)
 
     @classmethod
-    def for_history(cls, columns: Columns, model: Model, backend: Backend) -> "VectorStates | None":
+    def for_history(cls, columns: Columns, model: Model) -> "VectorStates | None":
         """Return the states of the model in this history, or None if the model cannot be compiled to bytecode."""
         from splitbrain.checkers.linearizability.search.builtin_model_encoders import encode_model
 
@@ -56,10 +56,10 @@ class VectorStates:
             encoding = encode_model(model, relevant)
         except ModelError:  # the model's step will report the operation
             return None
-        return None if encoding is None else cls(model, encoding, columns.kinds, flags, backend)
+        return None if encoding is None else cls(model, encoding, columns.kinds, flags)
 
     @property
-    def words(self) -> Integers:
+    def words(self) -> Words:
         """The array that stores all state vectors, as the kernels read it."""
         return self.pool.words
 

@@ -4,49 +4,28 @@ States and kinds of operations are numbered, and the model's step is called once
 table is filled only as far as searches need it.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.jit.python_backend import Backend, Integers
-from splitbrain.checkers.linearizability.search.backends import memory_class
+from splitbrain.checkers.kernels.words import filled
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
+from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import (
     EMPTY,
     IRRELEVANT,
     OBSERVER,
     OVERWRITE,
-    STATE_BITS,
+    rehash_transitions,
 )
 from splitbrain.checkers.models import Illegal, Model, State
 
-INITIAL_CELLS = 1 << 8
-
-
-class TransitionTable:
-    """A hash table from (kind, state) to the next state, in a flat array that compiled code can read."""
-
-    def __init__(self, backend: Backend) -> None:
-        self._backend = backend
-        self.cells: dict[int, int] = {}
-        self.words = backend.filled(2 * INITIAL_CELLS, EMPTY)
-
-    def __len__(self) -> int:
-        return len(self.cells)
-
-    def put(self, cells: Mapping[int, int]) -> None:
-        """Add new transitions to the hash table. `words` is replaced if the table has to grow."""
-        self.cells.update(cells)
-        size = len(self.words)
-        while len(self.cells) * 4 > size:
-            size *= 2
-        if size > len(self.words):
-            self.words, cells = self._backend.filled(2 * size, EMPTY), self.cells
-        array = self._backend.array
-        memory_class(self._backend).insert_transitions(self.words, array(list(cells)), array(list(cells.values())))
+INITIAL_WORDS = 1 << 9
+MIN_WORDS_PER_TRANSITION = 4  # a cell has two, and half of the cells stay empty
 
 
 def classify_operation(model: Model, operation: Operation) -> int:
@@ -65,15 +44,14 @@ class StateTable:
     table for each `history`, which then uses that history's numbering of kinds.
     """
 
-    def __init__(self, model: Model, backend: Backend, history: History | None = None) -> None:
+    def __init__(self, model: Model, history: History | None = None) -> None:
         self.model = model
-        self.backend = backend
-        self.table = TransitionTable(backend)
+        self.words = filled(INITIAL_WORDS, EMPTY)
+        """The hash table of transitions, which the kernels fill with what `step` returns."""
+        self.transitions = 0
         self.states: list[State] = [model.initial]
         self.kinds: list[Operation] = []
-        self.flags = self.footprints = backend.filled(0, 0)  # one per kind
-        self.rows = self.shape_flags = backend.filled(0, 0)  # unused; only `StringStates` needs them
-        self.blob = backend.view_bytes(b"")
+        self.flags = self.footprints = filled(0)  # one per kind
         self._history = history
         self._state_number: dict[object, int] = {exact_key(model.initial): 0}
         self._kind_number: dict[object, int] = {}
@@ -82,12 +60,18 @@ class StateTable:
         if history is not None:
             self._add_kinds(history.columns.kinds)
 
-    initial_string = (0, 0)  # unused; only `StringStates` needs it
+    # Only the other representations of states need these.
+    initial_string, trie, rows, shape_flags, blob = (0, 0), allocate_trie(0), filled(0), filled(0), b""
 
     @property
-    def words(self) -> Integers:
-        """The array of the transition hash table, as the kernels read it."""
-        return self.table.words
+    def is_full(self) -> bool:
+        """Whether the hash table must grow before another transition is added."""
+        return self.transitions * MIN_WORDS_PER_TRANSITION >= len(self.words)
+
+    def grow(self) -> None:
+        """Replace the hash table by a larger one."""
+        rehash_transitions(self.words, larger := filled(4 * len(self.words), EMPTY))
+        self.words = larger
 
     def state(self, number: int) -> State:
         """Return the state of that number."""
@@ -113,26 +97,14 @@ class StateTable:
         self.kinds = [*self.kinds, *kinds]
         touched = [None if model.footprint is None else model.footprint(operation) for operation in kinds]
         parts = [self._footprint_number.setdefault(part, len(self._footprint_number)) for part in touched]
-        self.flags = self._extend_array(self.flags, [classify_operation(model, kind) for kind in kinds])
-        self.footprints = self._extend_array(self.footprints, parts)
-
-    def _extend_array(self, old: Integers, more: list[int]) -> Integers:
-        """Return a copy of the array with `more` appended."""
-        array = self.backend.filled(len(old) + len(more), 0)
-        array[: len(old)] = old
-        array[len(old) :] = self.backend.array(more)
-        return array
+        self.flags = self.flags + as_words([classify_operation(model, kind) for kind in kinds])
+        self.footprints = self.footprints + as_words(parts)
 
     def step(self, kind: int, state: int) -> int:
-        """Return the state after an operation of that kind, or ILLEGAL_STATE, asking the model at most once."""
-        key = kind << STATE_BITS | state
-        known = self.table.cells.get(key)
-        if known is not None:
-            return known
+        """Ask the model for a new transition. Return the number of the next state, or ILLEGAL_STATE."""
         after = self.model.step(self.states[state], self.kinds[kind])
-        number = self._intern_state(after if isinstance(after, Illegal) else self._normalize(after))
-        self.table.put({key: number})
-        return number
+        self.transitions += 1
+        return self._intern_state(after if isinstance(after, Illegal) else self._normalize(after))
 
     @cached_property
     def _normalize(self) -> Callable[[State], State | Illegal]:

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from splitbrain.checkers.budget import check_deadline
-from splitbrain.checkers.jit.python_backend import Backend
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
+from splitbrain.checkers.kernels.words import WORD_BYTES, filled
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 
@@ -11,16 +12,15 @@ MIN_WORDS, COPY_CHUNK_WORDS = 1 << 11, 1 << 18
 
 
 class VectorPool:
-    def __init__(self, first: Sequence[int], backend: Backend) -> None:
+    def __init__(self, first: Sequence[int]) -> None:
         """Create a set that holds the vector `first`, at offset FIRST."""
-        self._backend = backend
-        self.words = backend.array([FIRST + len(first) - LINK, 0, 0, len(first), 0, len(first), *first])
+        self.words = as_words([FIRST + len(first) - LINK, 0, 0, len(first), 0, len(first), *first])
         self._resize(max(MIN_WORDS, 8 << len(first).bit_length()))
 
     @property
     def bytes(self) -> int:
         """The size of the pool's array in bytes."""
-        return len(self.words) * self._backend.word_bytes
+        return len(self.words) * WORD_BYTES
 
     @property
     def is_full(self) -> bool:
@@ -33,15 +33,11 @@ class VectorPool:
 
     def get_vector(self, offset: int) -> list[int]:
         """Return the words of the vector stored at `offset`, as a list."""
-        return self._backend.to_list(self.words[offset : offset + self.words[offset + LENGTH]])
+        return self.words[offset : offset + self.words[offset + LENGTH]].tolist()
 
     def _resize(self, size: int) -> None:
         """Rehash all vectors into a new array of that size, checking the time budget between chunks."""
-        larger, rehash, vector = (
-            self._backend.filled(size, 0),
-            self._backend.compile_inline(vector_set.rehash_vectors),
-            FIRST,
-        )
-        while (vector := rehash(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
+        larger, vector = filled(size), FIRST
+        while (vector := vector_set.rehash_vectors(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
             check_deadline(COPY_CHUNK_WORDS)
         self.words = larger

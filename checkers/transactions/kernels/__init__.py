@@ -1,1 +1,1 @@
-"""The kernels of the transaction checker. They work on integers only, and run interpreted or compiled."""
+"""The kernels of the transaction checker. They work on integers only."""

@@ -6,10 +6,11 @@ graph linear in size: a return has an edge to the barrier of the next call, whic
 to the next barrier.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
     FREE,
     NONE,
@@ -22,24 +23,28 @@ from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import
 TWO_CYCLE_KINDS = 18  # ww, wr or rw in each direction, on one key or two
 
 
-class Graph(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Graph:
     """The edges into each node, as linked lists. A dependency keeps its number as an edge."""
 
-    width: int
-    first_edge: Integers
-    next_edge: Integers
-    source: Integers
-    kind: Integers
+    width: Word
+    first_edge: Words
+    next_edge: Words
+    source: Words
+    kind: Words
 
 
-def add_edge(graph: Graph, edge: int, source: int, target: int, kind: int) -> int:
+@cython.cfunc
+def add_edge(graph: Graph, edge: Word, source: Word, target: Word, kind: Word) -> Word:
     """Store an edge under the number `edge`, and return the next number."""
     graph.source[edge], graph.kind[edge] = source, kind
     graph.next_edge[edge], graph.first_edge[target] = graph.first_edge[target], edge
     return edge + 1
 
 
-def add_dependencies(graph: Graph, table: Table, dependencies: Dependencies, last_kind: int) -> int:
+@cython.ccall
+def add_dependencies(graph: Graph, table: Table, dependencies: Dependencies, last_kind: Word) -> Word:
     """Add the dependencies up to `last_kind`, and return the number of the next edge.
 
     ww and wr edges lead from a commit to a snapshot, and rw edges from a snapshot to a commit. If these are separate
@@ -55,19 +60,21 @@ def add_dependencies(graph: Graph, table: Table, dependencies: Dependencies, las
             target = barriers + ~after if after < 0 else width * transaction[after] + (1 if kind < RW else commit)
             add_edge(graph, edge, source, target, kind)
     edge = len(dependencies.kind)
-    for snapshot in interruptible(range(1, barriers if width == 3 else 0, width)):
+    for snapshot in interruptible(range(1, barriers if width == 3 else 0, 3)):
         edge = add_edge(graph, edge, snapshot, snapshot + 1, FREE)
     return edge
 
 
-def add_time_edges(graph: Graph, table: Table, committed: Integers, kind: int, edge: int) -> None:
+@cython.ccall
+def add_time_edges(graph: Graph, table: Table, committed: Words, kind: Word, edge: Word) -> None:
     """Order each return before all later calls (REALTIME), or before the later calls of the same process (PROCESS).
 
     Only committed transactions are ordered. The new edges are numbered from `edge`.
     """
     width = graph.width
-    next_barrier = [NONE] * (len(table.status) if kind == PROCESS else 1)
-    for event in interruptible(table.events[::-1]):
+    next_barrier = filled(len(table.status) if kind == PROCESS else 1, NONE)
+    for index in interruptible(range(len(table.events) - 1, -1, -1)):
+        event = table.events[index]
         transaction = max(event, ~event)
         if committed[transaction] != 1:
             continue
@@ -82,31 +89,34 @@ def add_time_edges(graph: Graph, table: Table, committed: Integers, kind: int, e
             edge = add_edge(graph, edge, barrier + width - 1, later, kind)
 
 
-def find_components(graph: Graph, events: Integers, component: Integers, order: Integers) -> int:
+@cython.ccall
+def find_components(graph: Graph, events: Words, component: Words, order: Words) -> Word:
     """Find the strongly connected components (Tarjan, 1972). Return a node on a cycle, or NONE.
 
     Without a cycle, `order` is topological and `component` holds each node's index in it. Transactions are in the order
     of their returns unless an edge moves them earlier.
     """
     nodes, width = len(component), graph.width
-    cursor = graph.first_edge.copy()
-    number, low = [0] * nodes, [0] * nodes
-    path, stack = [NONE], [NONE]
-    visited, ordered, node_on_cycle = 0, 0, NONE
+    cursor = filled(nodes)
+    number, low = filled(nodes), filled(nodes)
+    path, stack = filled(nodes + 1), filled(nodes)
+    visited = ordered = stacked = 0
+    node_on_cycle = NONE
     for iteration in interruptible(range(len(events) + nodes)):
         node = width * ~events[iteration] + width - 1 if iteration < len(events) else iteration - len(events)
         if node < 0 or number[node]:
             continue
+        path[0], depth = NONE, 1
         while node != NONE:
             if not number[node]:
                 number[node] = low[node] = visited = visited + 1
-                stack.append(node)
+                cursor[node], stack[stacked] = graph.first_edge[node], node
+                stacked += 1
             edge = cursor[node]
             if edge != NONE:
                 source = graph.source[edge]
                 if not number[source]:
-                    path.append(node)
-                    node = source
+                    path[depth], depth, node = node, depth + 1, source
                     continue
                 if component[source] == NONE:
                     low[node] = min(low[node], low[source])
@@ -114,17 +124,19 @@ def find_components(graph: Graph, events: Integers, component: Integers, order: 
                 continue
             first = ordered
             while low[node] == number[node] and component[node] == NONE:
-                member = stack.pop()
+                stacked -= 1
+                member = stack[stacked]
                 component[member], order[ordered] = first, member
                 ordered += 1
             if ordered > first + 1:
                 node_on_cycle = node
-            node = path.pop()
-        path.append(NONE)
+            depth -= 1
+            node = path[depth]
     return node_on_cycle
 
 
-def find_shortest_cycle(graph: Graph, component: Integers, node_on_cycle: int, budget: int) -> tuple[list[int], bool]:
+@cython.ccall
+def find_shortest_cycle(graph: Graph, component: Words, node_on_cycle: Word, budget: Word) -> tuple[list[int], bool]:
     """Return the edges of a cycle with the fewest dependencies, and whether `budget` sufficed to prove it minimal.
 
     Searches breadth-first along reversed edges, first from `node_on_cycle` and then from every node. Each cycle is
@@ -132,7 +144,12 @@ def find_shortest_cycle(graph: Graph, component: Integers, node_on_cycle: int, b
     a search to concurrent transactions.
     """
     nodes = len(component)
-    reached, via, towards, queue = [NONE] * nodes, [NONE] * nodes, [NONE] * nodes, [NONE] * (nodes + 1)
+    reached, via, towards, queue = (
+        filled(nodes, NONE),
+        filled(nodes, NONE),
+        filled(nodes, NONE),
+        filled(nodes + 1, NONE),
+    )
     best, best_length = [NONE], nodes + 1
     for iteration in interruptible(range(nodes + 1)):
         if best_length == 2 or (iteration and budget < 0):
@@ -145,7 +162,7 @@ def find_shortest_cycle(graph: Graph, component: Integers, node_on_cycle: int, b
                 edge = graph.first_edge[queue[index]]
                 while edge != NONE:
                     source = graph.source[edge]
-                    is_new = (
+                    is_new: Bool = (
                         source >= iteration - 1
                         and component[source] == component[start]
                         and reached[source] != iteration
@@ -171,21 +188,22 @@ def find_shortest_cycle(graph: Graph, component: Integers, node_on_cycle: int, b
     return best, True
 
 
-def find_two_cycles(graph: Graph, component: Integers, key: Integers, before: Integers, budget: int) -> list[int]:
+@cython.ccall
+def find_two_cycles(graph: Graph, component: Words, key: Words, before: Words, budget: Word) -> Words:
     """Return two edges, or NONE twice, for each kind of two-transaction cycle. Most well-known anomalies are such.
 
     Kinds may be missed once `budget` edges have been followed.
     """
-    examples = [NONE] * (2 * TWO_CYCLE_KINDS)
+    examples = filled(2 * TWO_CYCLE_KINDS, NONE)
     for node in interruptible(range(len(component))):
         incoming = graph.first_edge[node]
         while incoming != NONE and budget > 0:
             other = graph.source[incoming]
-            is_candidate = other > node and component[other] == component[node] and graph.kind[incoming] <= RW
+            is_candidate: Bool = other > node and component[other] == component[node] and graph.kind[incoming] <= RW
             outgoing = graph.first_edge[other] if is_candidate else NONE
             while outgoing != NONE:
                 if graph.source[outgoing] == node and graph.kind[outgoing] <= RW:
-                    pair = (
+                    pair: Word = (
                         6 * graph.kind[outgoing]
                         + 2 * graph.kind[incoming]
                         + (key[before[outgoing]] == key[before[incoming]])

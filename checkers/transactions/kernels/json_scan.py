@@ -5,65 +5,83 @@ malformed transaction. The caller then uses the slow path through Python objects
 errors.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from splitbrain.checkers.history.columnar.events import INFO, OK, TYPE
 from splitbrain.checkers.history.columnar.value_table import KIND_BITS
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bytes, HalfWords, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 OPEN, CLOSE, COMMA, QUOTE, BACKSLASH, SPACE, ZERO, NINE, LETTER_N = b'[],"\\ 09n'
-READS = tuple(~int.from_bytes(name) for name in (b"r", b":r", b"read"))
-APPENDS = tuple(~int.from_bytes(name) for name in (b"append", b":append"))
+# the names of steps, as `scan_word` packs them
+NAME_R, NAME_COLON_R, NAME_READ, NAME_APPEND, NAME_COLON_APPEND = (
+    ~int.from_bytes(name) for name in (b"r", b":r", b"read", b"append", b":append")
+)
 MAX_DIGITS = 18
-NULL, UNKNOWN = -1 << 60, -1 << 61
+JSON_NULL, UNKNOWN = -1 << 60, -1 << 61
 
 
-class RecordedColumns(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class RecordedColumns:
     """The columns of a `Recording` whose values are in a `LazyJsonTable`, and the events of each operation."""
 
-    text: Integers
-    starts: Integers
-    code: Integers
-    process: Integers
-    value: Integers
-    calls: Integers
-    ends: Integers
+    text: Bytes
+    starts: Words
+    code: HalfWords
+    process: HalfWords
+    value: Words
+    calls: HalfWords
+    ends: HalfWords
 
 
-def scan_transactions(recorded: RecordedColumns, table: Table) -> int:
-    """Fill the table, and return the number of steps, or NONE to give up. Keys and processes still need `renumber`."""
-    requested, count = [0] * 0, 0
+@cython.ccall
+def measure_transactions(recorded: RecordedColumns) -> tuple[Word, Word]:
+    """Return upper bounds for the steps and the values that `scan_transactions` writes."""
+    brackets = commas = 0
+    for byte in recorded.text:
+        brackets += 1 if byte == OPEN else 0
+        commas += 1 if byte == COMMA else 0
+    return brackets, commas
+
+
+@cython.ccall
+def scan_transactions(recorded: RecordedColumns, table: Table) -> Word:
+    """Fill the table, and return the number of steps, or NONE to give up. Keys and processes are not yet numbered."""
+    keys, elements = filled(len(table.key)), filled(len(table.key))  # of the steps of the current call
+    count = requested_count = 0
     for transaction in range(len(recorded.calls)):
         call, end, first = recorded.calls[transaction], recorded.ends[transaction], count
         status = recorded.code[end] & TYPE if end >= 0 else INFO
         for is_reply in range(2 if status == OK else 1):
             number = recorded.value[end if is_reply else call] >> KIND_BITS
-            text = recorded.text[recorded.starts[number] : recorded.starts[number + 1]]
-            count = scan_steps(text, first, is_reply, table.action, table.key, table.first_value, table.values)
-            if count == NONE or (is_reply and len(requested) != 2 * (count - first)):
+            count = scan_steps(
+                recorded.text, recorded.starts[number], recorded.starts[number + 1], table, first, is_reply
+            )
+            if count == NONE or (is_reply and count != requested_count):
                 return NONE
+            requested_count = count
             for step in range(first, count):
-                element = table.values[table.first_value[step]] if table.action[step] == WRITE else NULL
+                element = table.values[table.first_value[step]] if table.action[step] == WRITE else JSON_NULL
                 if not is_reply:
                     table.transaction[step] = transaction
-                    requested.append(table.key[step])
-                    requested.append(element)
-                elif requested[2 * (step - first)] != table.key[step] or requested[2 * (step - first) + 1] != element:
+                    keys[step - first], elements[step - first] = table.key[step], element
+                elif keys[step - first] != table.key[step] or elements[step - first] != element:
                     return NONE
-        requested.clear()
         table.status[transaction], table.process[transaction] = status, recorded.process[call]
         table.first_step[transaction + 1] = count
     return count
 
 
-def scan_steps(
-    text: Integers, step: int, is_reply: int, action: Integers, key: Integers, first_value: Integers, values: Integers
-) -> int:
-    """Parse one transaction into the columns, starting at number `step`. Return the next step number, or NONE."""
-    offset = depth = field = 0
+@cython.cfunc
+def scan_steps(text: Bytes, offset: Word, end: Word, table: Table, step: Word, is_reply: Word) -> Word:
+    """Parse `text[offset:end]` into the table, starting at number `step`. Return the next step number, or NONE."""
+    action, key, first_value, values = table.action, table.key, table.first_value, table.values
+    depth: Word = 0
+    field: Word = 0
     count = first_value[step]
-    while offset < len(text):
+    while offset < end:
         byte = text[offset]
         if byte <= SPACE or byte == COMMA:
             offset += 1
@@ -79,41 +97,36 @@ def scan_steps(
                 step, field = step + 1, 0
                 first_value[step] = count
         else:
-            token, begin = 0, offset
-            while offset < len(text) and ZERO <= text[offset] <= NINE:
+            token: Word = 0
+            begin = offset
+            while offset < end and ZERO <= text[offset] <= NINE:
                 token, offset = 10 * token + (text[offset] - ZERO), offset + 1
             if offset == begin:
                 token, offset = scan_word(text, offset)
             if token == UNKNOWN or offset - begin > MAX_DIGITS or depth < 2:
                 return NONE
-            if field == 2 and (depth == 3 or action[step] == WRITE) and token != NULL:
+            if field == 2 and (depth == 3 or action[step] == WRITE) and token != JSON_NULL:
                 values[count] = token
                 count += 1
-            elif field == 0 and (token in APPENDS or token in READS):
-                action[step] = WRITE if token in APPENDS else READ if is_reply else UNANSWERED
+            elif field == 0 and token in (NAME_APPEND, NAME_COLON_APPEND):
+                action[step] = WRITE
+            elif field == 0 and token in (NAME_R, NAME_COLON_R, NAME_READ):
+                action[step] = READ if is_reply else UNANSWERED
             elif field == 1:
                 key[step] = token
-            elif field != 2 or depth == 3 or action[step] == WRITE or token != NULL:
+            elif field != 2 or depth == 3 or action[step] == WRITE or token != JSON_NULL:
                 return NONE
             field += depth == 2
     return step
 
 
-def renumber(column: Integers) -> int:
-    """Replace the values by numbers from 0, in order of appearance, and return how many there are."""
-    numbers = {UNKNOWN: NONE}
-    for index, value in enumerate(column):
-        column[index] = numbers.get(value, NONE)
-        if column[index] == NONE:
-            column[index] = numbers[value] = len(numbers) - 1
-    return len(numbers) - 1
-
-
-def scan_word(text: Integers, begin: int) -> tuple[int, int]:
-    """Return a short string packed into a negative integer, or NULL or UNKNOWN; and the offset after the token."""
+@cython.cfunc
+def scan_word(text: Bytes, begin: Word) -> tuple[Word, Word]:
+    """Return a short string packed into a negative integer, or JSON_NULL or UNKNOWN; and the offset after the token."""
     if text[begin] != QUOTE:
-        return NULL if text[begin] == LETTER_N else UNKNOWN, begin + 4
-    packed, offset = 0, begin + 1
+        return JSON_NULL if text[begin] == LETTER_N else UNKNOWN, begin + 4
+    packed: Word = 0
+    offset = begin + 1
     while text[offset] != QUOTE and text[offset] != BACKSLASH and text[offset] < 128 and offset - begin <= 7:
         packed, offset = 256 * packed + text[offset], offset + 1
     return ~packed if text[offset] == QUOTE else UNKNOWN, offset + 1

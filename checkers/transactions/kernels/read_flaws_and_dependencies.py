@@ -5,11 +5,12 @@ A list shows all its earlier versions, so the longest read of a key gives its ve
 register. It comes after the last known version of its key, and after all readers of that version.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
 
 WRITE, READ, UNANSWERED = range(3)
 WW, WR, RW, PROCESS, REALTIME, FREE = range(6)
@@ -19,87 +20,97 @@ GARBAGE, DUPLICATE, FUTURE, REORDERED, INCOMPATIBLE, ROLLED_BACK, ABORTED, INTER
     FLAW_COUNT
 )
 NONE = -1
-_PRIME, _MULTIPLIER = 2**31 - 1, 2654435769  # Fibonacci hashing within 63 bits
+_PRIME, _MULTIPLIER, _LOW_HALF = 2**31 - 1, 2654435769, 2**32 - 1  # Fibonacci hashing within 63 bits
 
 
-class Table(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Table:
     """Transactions in order of their calls, and their steps, both numbered from 0."""
 
-    are_lists: bool
-    keys: int
-    events: Integers  # t for the call of transaction t, ~t for its return
-    status: Integers
-    process: Integers
-    first_step: Integers  # of each transaction, and the end of the last
-    transaction: Integers  # of each step
-    action: Integers
-    key: Integers
-    first_value: Integers  # of each step, and the end of the last
-    values: Integers  # after `resolve_writers`, a value that was read is the step that wrote it
+    are_lists: Bool
+    keys: Word
+    events: Words  # t for the call of transaction t, ~t for its return
+    status: Words
+    process: Words
+    first_step: Words  # of each transaction, and the end of the last
+    transaction: Words  # of each step
+    action: Words
+    key: Words
+    first_value: Words  # of each step, and the end of the last
+    values: Words  # after `resolve_writers`, a value that was read is the step that wrote it
 
 
-class Versions(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Versions:
     """The facts that are inferred from a table. Every element is initially NONE."""
 
-    previous: Integers  # for each step: its transaction's previous write to the same key
-    final: Integers  # for each step: its transaction's last write to the same key
-    seen: Integers  # for each read: how many of its leading values are in the order of their writes
-    flawed: Integers  # 1 for a read that is wrong by itself
-    unordered: Integers  # 1 for a final write of a committed transaction that no read puts in order
-    longest: Integers  # for each key: the read that gives its version order
-    committed: Integers  # 1 for a transaction that was acknowledged, or one of whose writes was read
-    flaw_read: Integers  # for each kind of flaw: the first read that has it,
-    flaw_other: Integers  # and the step that it contradicts; for GARBAGE, the position of the value
+    previous: Words  # for each step: its transaction's previous write to the same key
+    final: Words  # for each step: its transaction's last write to the same key
+    seen: Words  # for each read: how many of its leading values are in the order of their writes
+    flawed: Words  # 1 for a read that is wrong by itself
+    unordered: Words  # 1 for a final write of a committed transaction that no read puts in order
+    longest: Words  # for each key: the read that gives its version order
+    committed: Words  # 1 for a transaction that was acknowledged, or one of whose writes was read
+    flaw_read: Words  # for each kind of flaw: the first read that has it,
+    flaw_other: Words  # and the step that it contradicts; for GARBAGE, the position of the value
 
 
-class Dependencies(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class Dependencies:
     """Edges between steps. ~key is the barrier between a key's last readers and its unordered writes."""
 
-    before: Integers
-    after: Integers
-    kind: Integers
+    before: Words
+    after: Words
+    kind: Words
 
 
-def resolve_writers(table: Table, dirty: bool) -> tuple[int, int]:
+@cython.ccall
+def resolve_writers(table: Table, dirty: Bool) -> tuple[Word, Word]:
     """Replace each value that was read by the step that wrote it. Return two writes of the same value, or NONE twice.
 
     A failed transaction may be retried with the same values. If `dirty`, reads are attributed to the failed attempt.
     """
     action, key, first, values = table.action, table.key, table.first_value, table.values
-    offsets = [1] * (table.keys + 1)  # one hash table per key, which stays in the CPU cache while it is in use
+    offsets = filled(table.keys + 1, 1)  # one hash table per key, which stays in the CPU cache while it is in use
     for step in interruptible(range(len(action))):
         offsets[key[step] + 1] += 2 * (action[step] == WRITE)
     for number in interruptible(range(table.keys)):
         offsets[number + 1] += offsets[number]
-    writers = [NONE] * offsets[-1]
-
-    def find_slot(step: int, value: int) -> int:
-        begin, end = offsets[key[step]], offsets[key[step] + 1]
-        slot: int = begin + ((value % _PRIME * _MULTIPLIER & 0xFFFFFFFF) * (end - begin) >> 32)
-        while writers[slot] != NONE and values[first[writers[slot]]] != value:
-            slot = slot + 1 if slot + 1 < end else begin
-        return slot
-
+    writers = filled(offsets[table.keys], NONE)
     for step in interruptible(range(len(action))):
         if action[step] == WRITE:
-            slot = find_slot(step, values[first[step]])
+            slot = find_slot(table, offsets, writers, step, values[first[step]])
             if writers[slot] == NONE or table.status[table.transaction[writers[slot]]] == FAIL:
                 writers[slot] = step
             elif table.status[table.transaction[step]] != FAIL:
                 return writers[slot], step
     for step in interruptible(range(len(action) if dirty else 0)):
         if action[step] == WRITE and table.status[table.transaction[step]] == FAIL:
-            writers[find_slot(step, values[first[step]])] = step
+            writers[find_slot(table, offsets, writers, step, values[first[step]])] = step
     for step in interruptible(range(len(action))):
         if action[step] == READ:
             for index in range(first[step], first[step + 1]):
-                values[index] = writers[find_slot(step, values[index])]
+                values[index] = writers[find_slot(table, offsets, writers, step, values[index])]
     return NONE, NONE
 
 
+@cython.cfunc
+def find_slot(table: Table, offsets: Words, writers: Words, step: Word, value: Word) -> Word:
+    """Return the slot of `writers` that holds the write of the value to the step's key, or the free slot for it."""
+    begin, end = offsets[table.key[step]], offsets[table.key[step] + 1]
+    slot = begin + ((value % _PRIME * _MULTIPLIER & _LOW_HALF) * (end - begin) >> 32)
+    while writers[slot] != NONE and table.values[table.first_value[writers[slot]]] != value:
+        slot = slot + 1 if slot + 1 < end else begin
+    return slot
+
+
+@cython.ccall
 def link_own_writes(table: Table, versions: Versions) -> None:
     """Fill in `previous` and `final` for each step, and mark the acknowledged transactions as committed."""
-    latest = [NONE] * table.keys
+    latest = filled(table.keys, NONE)
     for transaction in interruptible(range(len(table.status))):
         first, end = table.first_step[transaction], table.first_step[transaction + 1]
         if table.status[transaction] == OK:
@@ -114,13 +125,15 @@ def link_own_writes(table: Table, versions: Versions) -> None:
                 versions.final[step] = latest[table.key[step]]
 
 
-def flag_read(versions: Versions, flaw: int, read: int, other: int) -> None:
+@cython.cfunc
+def flag_read(versions: Versions, flaw: Word, read: Word, other: Word) -> None:
     """Mark a read as flawed, and store it as the example of that flaw if it is the first."""
     versions.flawed[read] = 1
     if versions.flaw_read[flaw] == NONE:
         versions.flaw_read[flaw], versions.flaw_other[flaw] = read, other
 
 
+@cython.ccall
 def flag_internal_reads(table: Table, versions: Versions) -> None:
     """Flag the reads that do not end with what their own transaction had written."""
     for read in interruptible(range(len(table.action))):
@@ -133,7 +146,8 @@ def flag_internal_reads(table: Table, versions: Versions) -> None:
                 flag_read(versions, INTERNAL, read, own)
 
 
-def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
+@cython.ccall
+def examine_reads(table: Table, versions: Versions, dirty: Bool) -> None:
     """Flag impossible reads, and move the writes whose order a read reveals to the front of its values.
 
     Those writes include the reader's own appends, except the ones at the end of the list, which it may have buffered.
@@ -141,7 +155,7 @@ def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
     are missing. Also sets `seen` to the number of moved writes, and marks their transactions as committed.
     """
     values, transaction, previous = table.values, table.transaction, versions.previous
-    read_by, latest = [NONE] * len(transaction), [NONE] * len(transaction)
+    read_by, latest = filled(len(transaction), NONE), filled(len(transaction), NONE)
     for read in interruptible(range(len(transaction))):
         if table.action[read] != READ:
             continue
@@ -178,9 +192,10 @@ def examine_reads(table: Table, versions: Versions, dirty: bool) -> None:
             flag_read(versions, INTERMEDIATE, read, last)
 
 
-def find_foreign_end(table: Table, read: int) -> int:
+@cython.cfunc
+def find_foreign_end(table: Table, read: Word) -> Word:
     """Return the index after the last value of a read that another transaction wrote without failing."""
-    end: int = table.first_value[read + 1]
+    end = table.first_value[read + 1]
     while end > table.first_value[read]:
         write = table.values[end - 1]
         writer = table.transaction[read if write == NONE else write]
@@ -190,7 +205,8 @@ def find_foreign_end(table: Table, read: int) -> int:
     return end
 
 
-def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
+@cython.ccall
+def order_versions(table: Table, versions: Versions, dirty: Bool) -> None:
     """Find the longest read of each list, of which all others must be prefixes, and the writes that are not in it.
 
     A read that is not a prefix is flagged, and its `seen` is cut to the common part. If `dirty`, a read may end with an
@@ -202,30 +218,35 @@ def order_versions(table: Table, versions: Versions, dirty: bool) -> None:
         if versions.final[step] == step:
             versions.unordered[step] = versions.committed[table.transaction[step]]
         elif table.are_lists and seen[step] > 0:
-            is_tie = dirty and other != NONE and seen[step] == seen[other]
-            is_later = is_tie and values[first[step] + seen[step] - 1] > values[first[other] + seen[other] - 1]
+            is_tie: Bool = dirty and other != NONE and seen[step] == seen[other]
+            is_later: Bool = is_tie and values[first[step] + seen[step] - 1] > values[first[other] + seen[other] - 1]
             if other == NONE or seen[step] > seen[other] or is_later:
                 longest[key] = step
     for read in interruptible(range(len(seen) if table.are_lists else 0)):
         other = longest[table.key[read]]
         for index in range(seen[read]):
             write, other_write = values[first[read] + index], values[first[other] + index]
-            is_earlier = write < other_write and table.transaction[write] == table.transaction[other_write]
+            is_earlier: Bool = write < other_write and table.transaction[write] == table.transaction[other_write]
             if write != other_write and not (dirty and is_earlier and index == seen[read] - 1):
-                statuses = table.status[table.transaction[write]], table.status[table.transaction[other_write]]
-                flag_read(versions, ROLLED_BACK if INFO in statuses else INCOMPATIBLE, read, other)
+                status, other_status = (
+                    table.status[table.transaction[write]],
+                    table.status[table.transaction[other_write]],
+                )
+                flag_read(versions, ROLLED_BACK if INFO in (status, other_status) else INCOMPATIBLE, read, other)
                 seen[read] = index
                 break
             versions.unordered[write] = NONE
 
 
-def append_dependency(dependencies: Dependencies, count: int, before: int, after: int, kind: int) -> int:
+@cython.cfunc
+def append_dependency(dependencies: Dependencies, count: Word, before: Word, after: Word, kind: Word) -> Word:
     """Store a dependency at index `count`, and return the new count."""
     dependencies.before[count], dependencies.after[count], dependencies.kind[count] = before, after, kind
     return count + 1
 
 
-def infer_from_reads(table: Table, versions: Versions, dependencies: Dependencies, first_reader: Integers) -> int:
+@cython.ccall
+def infer_from_reads(table: Table, versions: Versions, dependencies: Dependencies, first_reader: Words) -> Word:
     """Add the dependencies that reads reveal, and return their number.
 
     For each key, `first_reader` receives a read of the last known version whose transaction also writes the key. Such a
@@ -241,7 +262,7 @@ def infer_from_reads(table: Table, versions: Versions, dependencies: Dependencie
             count = append_dependency(dependencies, count, values[index - 1], values[index], WW)
         if seen[read] > 0:
             count = append_dependency(dependencies, count, values[first[read] + seen[read] - 1], read, WR)
-        is_own = not table.are_lists and versions.previous[read] != NONE
+        is_own: Bool = not table.are_lists and versions.previous[read] != NONE
         if seen[read] == NONE or seen[read] > known or versions.flawed[read] == 1 or is_own:
             continue
         if seen[read] < known:
@@ -255,9 +276,10 @@ def infer_from_reads(table: Table, versions: Versions, dependencies: Dependencie
     return count
 
 
+@cython.ccall
 def infer_from_unordered_writes(
-    table: Table, versions: Versions, dependencies: Dependencies, first_reader: Integers, count: int
-) -> int:
+    table: Table, versions: Versions, dependencies: Dependencies, first_reader: Words, count: Word
+) -> Word:
     """Add the edges into each unordered write, and return the new number of dependencies."""
     for write in interruptible(range(len(table.key))):
         if versions.unordered[write] == 1:
@@ -272,15 +294,18 @@ def infer_from_unordered_writes(
     return count
 
 
-def infer_from_overwrites(table: Table, versions: Versions, dependencies: Dependencies, count: int) -> int:
+@cython.ccall
+def infer_from_overwrites(table: Table, versions: Versions, dependencies: Dependencies, count: Word) -> Word:
     """Add rw edges from the readers of a register's value to a transaction that read and then overwrote it."""
-    first_reader = [NONE] * len(table.key)
-    reads = [read for read in range(len(table.key)) if versions.seen[read] == 1 and versions.flawed[read] != 1]
-    for read in interruptible(reads):
-        version = table.values[table.first_value[read]]
-        if versions.final[read] != NONE and first_reader[version] == NONE:
-            first_reader[version] = read
-    for read in interruptible(reads):
+    first_reader = filled(len(table.key), NONE)
+    for read in interruptible(range(len(table.key))):
+        if versions.seen[read] == 1 and versions.flawed[read] != 1 and versions.final[read] != NONE:
+            version = table.values[table.first_value[read]]
+            if first_reader[version] == NONE:
+                first_reader[version] = read
+    for read in interruptible(range(len(table.key))):
+        if versions.seen[read] != 1 or versions.flawed[read] == 1:
+            continue
         first = first_reader[table.values[table.first_value[read]]]
         if first != NONE:
             count = append_dependency(dependencies, count, read, versions.final[first], RW)

@@ -5,11 +5,13 @@ A schedule has t where transaction t takes its snapshot, and ~t where it commits
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.events import FAIL, OK
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, READ, WRITE, Table
 
 
-def fill_schedule(order: Integers, width: int, committed: Integers, schedule: Integers, commits: Integers) -> int:
+@cython.ccall
+def fill_schedule(order: Words, width: Word, committed: Words, schedule: Words, commits: Words) -> Word:
     """Convert an order of graph nodes to a schedule and a commit order. Return the number of commits."""
     length = count = 0
     for node in interruptible(order):
@@ -24,14 +26,16 @@ def fill_schedule(order: Integers, width: int, committed: Integers, schedule: In
     return count
 
 
-def verify_outcomes_and_order(table: Table, schedule: Integers, time: int) -> bool:
+@cython.ccall
+def verify_outcomes_and_order(table: Table, schedule: Words, time: Word) -> Bool:
     """Return whether the schedule has every successful transaction and no failed one, and respects `time`.
 
     `time` is PROCESS, REALTIME or NONE.
     """
     count = len(table.status)
-    snapshot, commit, latest = [NONE] * count, [NONE] * count, [NONE] * count
-    for index, event in enumerate(interruptible(schedule)):
+    snapshot, commit, latest = filled(count, NONE), filled(count, NONE), filled(count, NONE)
+    for index in interruptible(range(len(schedule))):
+        event = schedule[index]
         if event >= 0 and snapshot[event] == NONE and table.status[event] != FAIL:
             snapshot[event] = index
         elif event < 0 and snapshot[~event] != NONE and commit[~event] == NONE:
@@ -51,10 +55,11 @@ def verify_outcomes_and_order(table: Table, schedule: Integers, time: int) -> bo
     return True
 
 
-def verify_snapshot_reads(table: Table, schedule: Integers) -> bool:
+@cython.ccall
+def verify_snapshot_reads(table: Table, schedule: Words) -> Bool:
     """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
-    position = [NONE] * len(table.key)  # of each write among those of its key
-    writer, written, committed = [NONE] * table.keys, [0] * table.keys, [0] * table.keys
+    position = filled(len(table.key), NONE)  # of each write among those of its key
+    writer, written, committed = filled(table.keys, NONE), filled(table.keys), filled(table.keys)
     for event in interruptible(schedule):
         transaction = max(event, ~event)
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
@@ -77,10 +82,12 @@ def verify_snapshot_reads(table: Table, schedule: Integers) -> bool:
     return True
 
 
-def verify_committed_reads(table: Table, commits: Integers, seen: Integers) -> bool:
+@cython.ccall
+def verify_committed_reads(table: Table, commits: Words, seen: Words) -> Bool:
     """Return whether each read saw a version that exists by the time its own transaction commits."""
-    position, commit_index, written = [NONE] * len(seen), [NONE] * len(seen), [0] * table.keys
-    for current, transaction in enumerate(interruptible(commits)):
+    position, commit_index, written = filled(len(seen), NONE), filled(len(seen), NONE), filled(table.keys)
+    for current in interruptible(range(len(commits))):
+        transaction = commits[current]
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             commit_index[step] = current
             if table.action[step] == WRITE:
@@ -94,9 +101,10 @@ def verify_committed_reads(table: Table, commits: Integers, seen: Integers) -> b
     return True
 
 
-def verify_uncommitted_reads(table: Table, commits: Integers, seen: Integers, final: Integers) -> bool:
+@cython.ccall
+def verify_uncommitted_reads(table: Table, commits: Words, seen: Words, final: Words) -> Bool:
     """Return whether each read saw the writers of its key in commit order, and the final write of all but the last."""
-    position, writers = [NONE] * len(seen), [0] * table.keys
+    position, writers = filled(len(seen), NONE), filled(table.keys)
     for transaction in interruptible(commits):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             if table.action[step] == WRITE:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from splitbrain.checkers import formats, models
-from splitbrain.checkers.budget import Budget, Meter, PausableClock
+from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.formats.open_file import resolve_history_path
 from splitbrain.checkers.formats.reader import DEFAULT_CONVENTIONS
 from splitbrain.checkers.history import History
@@ -285,11 +285,7 @@ def _check_with_options(reading: formats.LoadedHistory, options: CheckOptions, b
     """
     initial = parse_initial_value(options.init, DEFAULT_LIMITS)
     try:
-        return (
-            ModelCheck(reading, options.model, initial, Meter(budget, PausableClock()), isolation=options.isolation)
-            .run()
-            .result
-        )
+        return ModelCheck(reading, options.model, initial, Meter(budget), isolation=options.isolation).run().result
     except ModelError as error:
         if options.model != AUTO or options.isolation is not None:
             raise

@@ -1,4 +1,4 @@
-"""Histories in columns are split and replayed like those whose operations are built, with or without numpy."""
+"""Histories in columns are split and replayed like those whose operations are built."""
 
 from dataclasses import replace
 from random import Random
@@ -15,12 +15,9 @@ from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar
 from support.fuzz import made
 
 
-@pytest.fixture(autouse=True, params=["one by one", "by numpy"])
-def in_columns(request, monkeypatch):
-    numpy = pytest.importorskip("numpy") if request.param == "by numpy" else None
-    monkeypatch.setattr(
-        "splitbrain.checkers.history.columnar.bulk_array_helpers._numpy_for_size", lambda size: numpy if size else None
-    )
+@pytest.fixture(autouse=True)
+def in_columns(both_kernels, monkeypatch):
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.bulk_array_helpers.MIN_KERNEL_SIZE", 0)
     monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     monkeypatch.setattr("splitbrain.checkers.history.columnar.lazy_operations.OUTLINE_BATCH_SIZE", 3)
 
@@ -56,8 +53,7 @@ def test_each_key_gets_its_own_operations_and_events():
 
 
 @pytest.mark.slow
-def test_both_replays_accept_the_same_orders(loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness_replay.select_backend", lambda _: loops)
+def test_both_replays_accept_the_same_orders(monkeypatch):
     answers = set()
     for seed in range(300):
         random, (history, model) = Random(seed), recorded(seed)

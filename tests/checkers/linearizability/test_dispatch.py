@@ -1,6 +1,5 @@
 """Every engine against brute force, and each other; every witness replayed, every core refuted."""
 
-import os
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -12,17 +11,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
-from splitbrain.checkers.linearizability.search.kernels import (
-    frontier,
-    frontier_per_key,
-    reconstruct_witness,
-    string_trie,
-)
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import by_subsets, register_history, text_history, versioned_history
@@ -69,14 +61,15 @@ def test_what_check_says_is_true_and_proved(made: Callable[[Random, int], Histor
 
 
 @pytest.mark.slow
-def test_the_search_on_many_histories(loops: Backend) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_the_search_on_many_histories() -> None:
     model = models.cas_register(0)
-    graph = StateTable(model, loops)
+    graph = StateTable(model)
     for seed in range(2000):
         random = Random(seed)
         history = register_history(random, random.randint(1, 8))
         operations = History(relevant(history, model), "h")
-        found = FrontierSearch(operations.columns, graph, loops).decide(Meter(Budget()))
+        found = FrontierSearch(operations.columns, graph).decide(Meter(Budget()))
         assert found is not None
         assert (found.answer is Answer.LINEARIZABLE) == by_subsets(history.operations, model), seed
         if found.answer is Answer.LINEARIZABLE:
@@ -85,18 +78,19 @@ def test_the_search_on_many_histories(loops: Backend) -> None:
 
 
 @pytest.mark.slow
-def test_the_register_engine_on_many_histories(loops: Backend) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_the_register_engine_on_many_histories() -> None:
     model, applied = models.cas_register(0), 0
     for seed in range(3000):
         random = Random(seed)
         history = register_history(random, random.randint(1, 8), unique=True, blind_cas=False)
         operations = relevant(history, model)
-        columns = build_columns(operations, 0, loops)
+        columns = build_columns(operations, 0)
         assert columns is not None
         if isinstance(columns, int):
             assert not by_subsets([operations[columns]], model), seed
             continue
-        answer = check_zones(columns[0], loops)
+        answer = check_zones(columns[0])
         applied += answer.applies
         if answer.applies:
             assert (answer.witness is not None) == by_subsets(operations, model), seed
@@ -188,14 +182,3 @@ def test_the_fuzz_test_would_find_a_wrong_decision() -> None:
     said = decide(history, models.cas_register(0), "search", Meter(Budget()))
     assert wrong(said, history, operations, models.cas_register(0), truth) == ""
     assert wrong(said, history, operations, models.cas_register(0), not truth).startswith("the ")
-
-
-def test_the_machine_code_is_rebuilt_when_any_kernel_has_changed() -> None:
-    pytest.importorskip("numba", reason="it is numba that keeps the machine code")
-    from splitbrain.checkers.linearizability.search.kernels.numba_flat_memory import KERNELS, MODULES
-
-    assert {module.__name__ for module in (frontier, frontier_per_key, string_trie, reconstruct_witness)} < {
-        module.__name__ for module in MODULES
-    }
-    newest = max((str(module.__file__) for module in MODULES), key=os.path.getmtime)
-    assert KERNELS["search_flat"].py_func.__code__.co_filename == newest  # type: ignore[attr-defined]

@@ -6,7 +6,6 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer
 from splitbrain.checkers.linearizability.witness_replay import replay
 from support.checker_oracle import register_history
@@ -23,8 +22,8 @@ def test_every_order_that_is_found_is_a_linearization():
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_crowd_needs_no_compiled_search(seed, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.select_backend", lambda *_: get_python_backend())
+@pytest.mark.usefixtures("python_kernels")
+def test_a_crowd_needs_no_compiled_kernels(seed):
     random, held, operations = Random(seed), 0, []
     for moment in range(600):
         f, new = random.choice(["read", "read", "write", "write", "cas"]), random.randrange(5)
@@ -37,7 +36,7 @@ def test_a_crowd_needs_no_compiled_search(seed, monkeypatch):
     assert check([*operations, Operation(f="read", result=9, call_time=0, return_time=9)], MODEL).verdict == "invalid"
 
 
+@pytest.mark.usefixtures("compiled_kernels")
 def test_a_write_that_is_needed_late_is_kept_without_the_widest_pass():
-    pytest.importorskip("numba", reason="it takes seconds when interpreted")
     operations = busy_register(Random("unspoiled 3"), 600, 80, values=5)
     assert check(operations, MODEL, engine="search", budget=Budget(steps=1_000_000)).verdict == "valid"

@@ -13,8 +13,7 @@ from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.checker_oracle import keyed_text_history
 
-pytest.importorskip("numba", reason="only the compiled search takes all keys at once")
-pytestmark = pytest.mark.usefixtures("compiled_search")
+pytestmark = pytest.mark.usefixtures("compiled_kernels")
 
 
 def is_deferred(result):

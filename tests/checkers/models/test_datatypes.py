@@ -3,7 +3,6 @@
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Operation, Verdict, check, models
-from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
 
 
@@ -68,11 +67,11 @@ def test_a_read_of_a_nondeterministic_model_rules_states_out(engine: str, reads:
     assert check([flip, *seen, other], coin, engine=engine).verdict is Verdict.INVALID
 
 
-def test_the_state_table_numbers_states_and_memoizes_transitions() -> None:
-    table = StateTable(models.get("mutex"), get_python_backend())
+def test_the_state_table_numbers_states() -> None:
+    table = StateTable(models.get("mutex"))
     acquire, release = table.register_kinds(
         History(sequence(("acquire", None, None), ("release", None, None)), "h").columns
     )
     held = table.step(acquire, 0)
     assert (table.step(release, held), table.step(acquire, 0)) == (0, held)
-    assert (table.states, len(table.table)) == ([False, True], 2)
+    assert table.states == [False, True]

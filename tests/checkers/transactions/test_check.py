@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.jit.load_backend import get_python_backend
 from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
@@ -149,6 +148,7 @@ def test_without_budget_the_verdict_is_unknown(budget):
     assert "budget" in result.reason
 
 
+@pytest.mark.usefixtures("python_kernels")
 def test_time_may_run_out_within_any_pass(monkeypatch):
     given = history("append x 1; r y []", "append y 1; r x []", "then r x [1]")
 
@@ -180,7 +180,7 @@ def test_a_history_in_which_nothing_succeeded_proves_nothing():
     ],
 )
 def test_a_wrong_order_does_not_replay(level, lines):
-    graph = LevelGraph(Transactions(history(*lines), True, get_python_backend(), Meter(Budget())), get_level(level))
+    graph = LevelGraph(Transactions(history(*lines), True, Meter(Budget())), get_level(level))
     graph.replay_order()
     graph.order.reverse()
     with pytest.raises(AssertionError, match="does not replay"):

@@ -11,17 +11,16 @@ from splitbrain.checkers import Budget, Event, History, HistoryError, ModelError
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
-from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
 from splitbrain.checkers.transactions import build_integer_table
 from splitbrain.checkers.transactions.check import check_isolation
 from support.isolation_oracle import compare, recorded
+from support.kernel_forms import uncompiled
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("numba")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("compiled_kernels")]
 
 
-@pytest.fixture
-def numba(monkeypatch):
-    pytest.importorskip("numba")
+@pytest.fixture(autouse=True)
+def in_columns(monkeypatch):
     monkeypatch.setattr(columns, "MAX_CACHED_OPERATIONS", 0)
 
 
@@ -43,9 +42,9 @@ def file_with(asked, answered, directory):
     return directory / "history.jsonl"
 
 
-def answer(history, loops):
+def answer(history):
     try:
-        result = check_isolation(history, "list-append", "snapshot-isolation", Meter(Budget()), loops)
+        result = check_isolation(history, "list-append", "snapshot-isolation", Meter(Budget()))
     except ModelError as error:
         return str(error)
     return result.reason, result.isolation, result.schedule
@@ -77,16 +76,19 @@ def test_texts_mean_what_objects_mean(asked, answered, is_scanned, tmp_path):
     path = file_with(asked, answered, tmp_path)
     of_texts = formats.read(path)
     assert isinstance(of_texts.operations.recording.table, LazyJsonTable)
-    assert (build_integer_table.scan_table(of_texts, load_numba_backend()) is not None) == is_scanned
+    assert (build_integer_table.scan_table(of_texts) is not None) == is_scanned
     of_objects = History.of_events(msgspec.json.Decoder(Event).decode_lines(path.read_bytes()), str(path))
-    assert answer(of_texts, load_numba_backend()) == answer(of_objects, get_python_backend())
+    with uncompiled():
+        expected = answer(of_objects)
+    assert answer(of_texts) == expected
 
 
 def test_limits_hold_for_texts_too(tmp_path):
     with pytest.raises(HistoryError, match="deep"):
-        answer(formats.read(file_with("[" * 1500 + "]" * 1500, None, tmp_path)), load_numba_backend())
+        answer(formats.read(file_with("[" * 1500 + "]" * 1500, None, tmp_path)))
 
 
 @pytest.mark.parametrize("model", ["list-append", "rw-register"])
-def test_compiled_loops_agree_with_brute_force(model):
-    assert sum(len(compare(seed, model, load_numba_backend())) for seed in range(1000, 1150)) > 150
+@pytest.mark.usefixtures("both_kernels")
+def test_both_forms_of_the_kernels_agree_with_brute_force(model):
+    assert sum(len(compare(seed, model)) for seed in range(1000, 1150)) > 150

@@ -175,8 +175,7 @@ def test_a_mistake_in_a_file_is_one_line_with_its_place(name: str, tmp_path: Pat
     assert result.stderr.count("\n") == 1
 
 
-def test_the_engine_is_named_with_its_reason(good: Path, bad: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "numba", raising=False)  # once it is loaded, other engines come first
+def test_the_engine_is_named_with_its_reason(good: Path, bad: Path) -> None:
     assert run(good).stdout.splitlines()[0] == "engine: walk, since the order of completions decides it"
     assert run(bad).stdout.splitlines()[0] == "engine: walk, since the order of completions decides it"
     assert "engine: search, since it was requested" in run(good, "--engine", "search").stdout

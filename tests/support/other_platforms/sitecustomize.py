@@ -54,7 +54,6 @@ if PLATFORM != "linux":
     sysconfig.get_config_vars()  # they are in a file that is named after the platform
     remove(LINUX_ONLY)
     sys.addaudithook(refuse_linux_interfaces)
-    sys.modules["numba"] = None  # it would load the libraries of the imitated platform
 if PLATFORM == "win32":
     for package in ("click", "pytest"):  # as above: these would import modules that only Windows has
         import_module(package)

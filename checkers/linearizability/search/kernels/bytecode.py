@@ -1,16 +1,17 @@
 """An interpreter for the steps of built-in models, as bytecode over a vector of integers.
 
-With it, a compiled search never has to call Python. The program for a kind of operation runs from `code[kind]` to
+With it, the search never has to call a model. The program for a kind of operation runs from `code[kind]` to
 `code[kind + 1]`. An instruction is four words: an opcode, an offset in the vector, a mask and an operand. States are
 vectors in a pool (see `vector_set`).
 
 A lookup table follows the last program: its size, its keys in ascending order, and their values.
 """
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Word, Words
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern_draft
 
-UNKNOWN_STATE, ILLEGAL_STATE = -2, -1
+UNKNOWN_STATE, ILLEGAL_STATE = -2, -3  # after a call that returns -1, Cython asks Python whether it raised an exception
 INSTRUCTION_WORDS = 4
 EQUAL, UNEQUAL = 0, 1  # require the masked word to equal the operand, or to differ from it
 BELOW = 2  # require the word to be less than the operand
@@ -23,10 +24,12 @@ POP, POP_FIRST = 10, 11  # remove a word (0 if there is none), and require it to
 ABSENT = -1
 
 
-def execute_program(code: Integers, pool: Integers, kind: int, state: int) -> int:
+@cython.cfunc
+def execute_program(code: Words, pool: Words, kind: Word, state: Word) -> Word:
     """Return the state after an operation of that kind, ILLEGAL_STATE, or UNKNOWN_STATE if the pool is full."""
     draft = pool[DRAFT]
-    for position in range(code[kind], code[kind + 1], INSTRUCTION_WORDS):
+    for instruction in range((code[kind + 1] - code[kind]) // INSTRUCTION_WORDS):
+        position = code[kind] + INSTRUCTION_WORDS * instruction
         opcode, offset, mask, operand = code[position], code[position + 1], code[position + 2], code[position + 3]
         length = pool[state + LENGTH]
         if opcode <= BELOW:
@@ -55,20 +58,22 @@ def execute_program(code: Integers, pool: Integers, kind: int, state: int) -> in
     return (intern_draft(pool) or UNKNOWN_STATE) if state == draft else state
 
 
-def look_up(code: Integers, key: int, default: int) -> int:
+@cython.cfunc
+def look_up(code: Words, key: Word, default: Word) -> Word:
     """Return the table's value for a key. O(log n)."""
     table = code[code[0] - 1]
-    low, high = table + 1, table + 1 + code[table]
+    low: Word = table + 1
+    high: Word = low + code[table]
     while low < high:
         middle = (low + high) >> 1
         if code[middle] == key:
-            value: int = code[middle + code[table]]
-            return value
+            return code[middle + code[table]]
         low, high = (middle + 1, high) if code[middle] < key else (low, middle)
     return default
 
 
-def modify_draft(pool: Integers, opcode: int, word: int, mask: int, operand: int) -> None:
+@cython.cfunc
+def modify_draft(pool: Words, opcode: Word, word: Word, mask: Word, operand: Word) -> None:
     """Execute an instruction that modifies the draft vector."""
     draft = pool[DRAFT]
     if opcode == STORE:

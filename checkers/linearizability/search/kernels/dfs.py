@@ -9,9 +9,10 @@ its state and a 62-bit hash of the linearized operations. A collision could hide
 wrong verdict, since the Wing-Gong search confirms every counterexample.
 """
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Callback, Word, Words
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER
 from splitbrain.checkers.linearizability.search.kernels.vector_set import (
@@ -22,37 +23,42 @@ from splitbrain.checkers.linearizability.search.kernels.vector_set import (
     mix_bits,
 )
 
-DEPTH, HASH, CLASSES, FURTHEST, ENDED, SCANNED, REGISTERS = range(7)  # FURTHEST: the latest return that was ever next
+DEPTH, HASH, CLASSES, FURTHEST, ENDED, SCANNED, STOP, REGISTERS = range(
+    8
+)  # FURTHEST: the latest return ever to be next
 READS, UPDATES, CRASHED, NOTHING = range(4)  # what is being tried in a configuration
 FOUND, FAILED = 1, 2  # how it ENDED
 MAX_SCANNED = 1 << 22  # nodes after which `run_steps` returns early
 
 
-class DfsArrays(NamedTuple):
+@cython.cclass
+@dataclass(repr=False, eq=False)
+class DfsArrays:
     """The complete state of a depth-first search, so that it can be paused and resumed."""
 
-    scalars: Integers
-    events: Integers
-    flags: Integers  # of each kind
+    scalars: Words
+    events: Words
+    flags: Words  # of each kind
     # of each node
-    earlier: Integers
-    later: Integers
+    earlier: Words
+    later: Words
     # of each operation
-    kind: Integers
-    call: Integers  # a node
-    ret: Integers  # a node; 0 if it crashed
-    next_equivalent: Integers  # the next crashed operation of its kind, or -1
+    kind: Words
+    call: Words  # a node
+    ret: Words  # a node; 0 if it crashed
+    next_equivalent: Words  # the next crashed operation of its kind, or -1
     # of each class of crashed operations
-    oldest: Integers  # the oldest that is not linearized, or -1
+    oldest: Words  # the oldest that is not linearized, or -1
     # of each depth
-    state: Integers
-    phase: Integers
-    cursor: Integers  # the last node tried, or the next class
-    first_return: Integers
-    taken: Integers
+    state: Words
+    phase: Words
+    cursor: Words  # the last node tried, or the next class
+    first_return: Words
+    taken: Words
 
 
-def build_event_list(dfs: DfsArrays, newest: Integers) -> None:
+@cython.ccall
+def build_event_list(dfs: DfsArrays, newest: Words) -> None:
     """Build the linked list of events and the classes of indeterminate operations. `newest` is -1 for each kind."""
     for event in range(len(dfs.events)):
         if dfs.events[event] < 0:
@@ -76,7 +82,8 @@ def build_event_list(dfs: DfsArrays, newest: Integers) -> None:
         newest[kind], dfs.next_equivalent[operation] = operation, -1
 
 
-def run_steps(dfs: DfsArrays, seen: Integers, code: Integers, states: Integers, max_steps: int) -> int:
+@cython.ccall
+def run_steps(dfs: DfsArrays, seen: Words, code: Words, states: Words, max_steps: Word) -> Word:
     """Run the search with the bytecode of a built-in model, and return the steps taken. Stops if a pool is full."""
     steps = dfs.scalars[SCANNED] = 0
     while steps < max_steps and dfs.scalars[SCANNED] < MAX_SCANNED and has_space(seen) and has_space(states):
@@ -90,7 +97,20 @@ def run_steps(dfs: DfsArrays, seen: Integers, code: Integers, states: Integers, 
     return steps
 
 
-def choose_operation(dfs: DfsArrays) -> int:
+@cython.ccall
+def run_model_steps(dfs: DfsArrays, seen: Words, step: Callback, max_steps: Word) -> None:
+    """Like `run_steps`, with a Python function from a kind and a state to the next state, which may set STOP."""
+    steps = dfs.scalars[SCANNED] = dfs.scalars[STOP] = 0
+    while steps < max_steps and dfs.scalars[SCANNED] < MAX_SCANNED and has_space(seen) and not dfs.scalars[STOP]:
+        operation = choose_operation(dfs)
+        if operation < 0:
+            break
+        try_operation(dfs, seen, operation, step(dfs.kind[operation], dfs.state[dfs.scalars[DEPTH]]))
+        steps += 1
+
+
+@cython.cfunc
+def choose_operation(dfs: DfsArrays) -> Word:
     """Return the next operation to try, after backtracking as far as necessary; or set ENDED and return -1."""
     scalars = dfs.scalars
     while dfs.later[0]:
@@ -99,7 +119,7 @@ def choose_operation(dfs: DfsArrays) -> int:
         scalars[SCANNED] += 1
         if phase <= UPDATES:
             node = dfs.cursor[depth] = dfs.later[dfs.cursor[depth]]
-            operation: int = dfs.events[node - 1]
+            operation = dfs.events[node - 1]
             if operation < 0:
                 dfs.phase[depth], dfs.cursor[depth], dfs.first_return[depth] = phase + 1, 0, node
                 scalars[FURTHEST] = max(scalars[FURTHEST], node)
@@ -118,7 +138,8 @@ def choose_operation(dfs: DfsArrays) -> int:
     return -1
 
 
-def try_operation(dfs: DfsArrays, seen: Integers, operation: int, state: int) -> None:
+@cython.cfunc
+def try_operation(dfs: DfsArrays, seen: Words, operation: Word, state: Word) -> None:
     """Linearize the operation, unless it is illegal or leads to a cached configuration.
 
     `state` is the state after it. For an update, the equivalent one that returns first is taken instead. A legal read
@@ -143,6 +164,7 @@ def try_operation(dfs: DfsArrays, seen: Integers, operation: int, state: int) ->
     dfs.state[depth + 1], dfs.phase[depth + 1], dfs.cursor[depth + 1] = state, READS, 0
 
 
+@cython.cfunc
 def backtrack(dfs: DfsArrays) -> None:
     """Undo the operation that was linearized last."""
     depth = dfs.scalars[DEPTH] = dfs.scalars[DEPTH] - 1
@@ -155,7 +177,8 @@ def backtrack(dfs: DfsArrays) -> None:
         dfs.oldest[dfs.cursor[depth] - 1] = operation
 
 
-def find_earliest_equivalent(dfs: DfsArrays, operation: int) -> int:
+@cython.cfunc
+def find_earliest_equivalent(dfs: DfsArrays, operation: Word) -> Word:
     """Return the pending operation of the same kind that returns first."""
     node = dfs.later[0]
     while dfs.events[node - 1] >= 0:
@@ -167,16 +190,19 @@ def find_earliest_equivalent(dfs: DfsArrays, operation: int) -> int:
     return operation
 
 
-def hash_operation(operation: int) -> int:
+@cython.cfunc
+def hash_operation(operation: Word) -> Word:
     """Return a pseudo-random hash of an operation's number."""
     return mix_bits(mix_bits(operation + 1))
 
 
-def lift(dfs: DfsArrays, node: int) -> None:
+@cython.cfunc
+def lift(dfs: DfsArrays, node: Word) -> None:
     """Remove a node from the event list, keeping its links for `unlift`."""
     dfs.later[dfs.earlier[node]], dfs.earlier[dfs.later[node]] = dfs.later[node], dfs.earlier[node]
 
 
-def unlift(dfs: DfsArrays, node: int) -> None:
+@cython.cfunc
+def unlift(dfs: DfsArrays, node: Word) -> None:
     """Put a node back into the event list."""
     dfs.later[dfs.earlier[node]] = dfs.earlier[dfs.later[node]] = node

@@ -5,11 +5,14 @@ dominates the other. Configurations that could dominate each other share a hash 
 generation in which it was filled.
 """
 
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.vector_set import LOW_BITS, mix_bits
 
 
-def is_dominated(search: Search, config: int) -> bool:
+@cython.cfunc
+def is_dominated(search: Search, config: Word) -> Bool:
     """Return whether another configuration of this generation allows every continuation that `config` allows."""
     scalars = search.scalars
     bucket_index = find_bucket(search, config)
@@ -27,7 +30,8 @@ def is_dominated(search: Search, config: int) -> bool:
     return False
 
 
-def has_discharged_more(search: Search, first: int, second: int) -> bool:
+@cython.cfunc
+def has_discharged_more(search: Search, first: Word, second: Word) -> Bool:
     """Return whether the configurations differ only in operations that the first has discharged at no cost."""
     words = search.scalars.mask_words
     for word in range(words):
@@ -40,7 +44,8 @@ def has_discharged_more(search: Search, first: int, second: int) -> bool:
     return True
 
 
-def uses_no_more_crashed(search: Search, first: int, second: int) -> bool:
+@cython.cfunc
+def uses_no_more_crashed(search: Search, first: Word, second: Word) -> Bool:
     """Return whether the first configuration used no class of indeterminate operations more often than the second."""
     classes = search.scalars.class_count
     for crash_class in range(classes):
@@ -49,16 +54,18 @@ def uses_no_more_crashed(search: Search, first: int, second: int) -> bool:
     return True
 
 
-def add_to_bucket(search: Search, config: int) -> None:
+@cython.cfunc
+def add_to_bucket(search: Search, config: Word) -> None:
     """Add a configuration to its bucket."""
     bucket_index = find_bucket(search, config)
-    is_empty = search.bucket_generation[bucket_index] != search.scalars.generation
+    is_empty: Bool = search.bucket_generation[bucket_index] != search.scalars.generation
     search.next_in_bucket[config] = -1 if is_empty else search.bucket_head[bucket_index]
     search.bucket_generation[bucket_index] = search.scalars.generation
     search.bucket_head[bucket_index] = config
 
 
-def find_bucket(search: Search, config: int) -> int:
+@cython.cfunc
+def find_bucket(search: Search, config: Word) -> Word:
     """Return the bucket of the configurations with this state and the same updates that cannot be hidden."""
     scalars = search.scalars
     mixed = mix_bits(search.state[config])
@@ -70,7 +77,8 @@ def find_bucket(search: Search, config: int) -> int:
     return mix_bits(mixed) & 2 * scalars.capacity - 1
 
 
-def compute_cost(search: Search, config: int) -> int:
+@cython.cfunc
+def compute_cost(search: Search, config: Word) -> Word:
     """Return how unpromising a configuration is, for the beam search.
 
     Used indeterminate operations weigh most, then pending operations that are not discharged and overwrites that cannot
@@ -93,6 +101,7 @@ def compute_cost(search: Search, config: int) -> int:
     return total
 
 
+@cython.cfunc
 def trim_to_beam_width(search: Search) -> None:
     """Keep the `width` configurations of the frontier that cost least."""
     scalars, costs = search.scalars, search.next_in_bucket  # the buckets are not in use between returns

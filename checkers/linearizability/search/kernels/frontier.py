@@ -1,7 +1,6 @@
 """The frontier search: track every configuration that the history so far allows, event by event.
 
-A pass over the calls and returns maintains a set of configurations, the frontier. This is plain Python on lists that
-numba can also compile for arrays, so it uses only integers, loops and indexing.
+A pass over the calls and returns maintains a set of configurations, the frontier.
 
 A configuration consists of a state, the pending operations that are *discharged* (they no longer need to be
 linearized), those that were linearized visibly, and how many indeterminate operations of each class were used.
@@ -24,6 +23,8 @@ A pass with a `width` is a beam search that keeps only the most promising config
 survivor is still a linearization, but an empty frontier proves nothing.
 """
 
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import ONE, Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE
 from splitbrain.checkers.linearizability.search.kernels.dominance_and_beam import (
     add_to_bucket,
@@ -44,6 +45,7 @@ MAX_SURVIVORS_PER_WIDTH = 4  # or once it has this many survivors
 FINISHED, NO_SURVIVOR, NEEDS_TRANSITION, NEEDS_CAPACITY, PAUSED, NEEDS_TRIE_NODES = range(6)
 
 
+@cython.cfunc
 def start_pass(search: Search) -> None:
     """Begin a pass with one configuration, before the first event."""
     scalars = search.scalars
@@ -59,7 +61,8 @@ def start_pass(search: Search) -> None:
     scalars.pass_begun = 1
 
 
-def advance_pass(search: Search) -> int:
+@cython.cfunc
+def advance_pass(search: Search) -> Word:
     """Process events until the pass ends or is interrupted, and return the status. Call it again to resume."""
     scalars = search.scalars
     while scalars.event < scalars.event_count:
@@ -80,17 +83,17 @@ def advance_pass(search: Search) -> int:
     return FINISHED
 
 
-def process_call(search: Search, operation: int) -> int:
+@cython.cfunc
+def process_call(search: Search, operation: Word) -> Word:
     """Give a called operation a slot, discharge it in each configuration that agrees with it, and return the status."""
     scalars, kind = search.scalars, search.kind[operation]
     flag = search.flags[kind]
     if flag == OBSERVER:
         for index in range(scalars.frontier_size):
-            state = search.state[search.frontier[index]]
-            if next_state(search, kind, state) == UNKNOWN_STATE:
-                return request_transition(search, kind, state)
+            if next_state(search, kind, search.state[search.frontier[index]]) == UNKNOWN_STATE:
+                return NEEDS_TRANSITION
     slot = assign_slot(search, operation)
-    word, bit = slot // SLOT_BITS, 1 << slot % SLOT_BITS
+    word, bit = slot // SLOT_BITS, ONE << slot % SLOT_BITS
     if flag == OBSERVER:
         search.observers[word] |= bit
         for index in range(scalars.frontier_size):
@@ -111,20 +114,22 @@ def process_call(search: Search, operation: int) -> int:
     return FINISHED
 
 
-def assign_slot(search: Search, operation: int) -> int:
+@cython.cfunc
+def assign_slot(search: Search, operation: Word) -> Word:
     """Give the operation the first free slot, and return it."""
     word = shift = 0
     while search.pending[word] == ALL_SLOTS:
         word += 1
     while search.pending[word] >> shift & 1:
         shift += 1
-    search.pending[word] |= 1 << shift
+    search.pending[word] |= ONE << shift
     slot = search.slot[operation] = word * SLOT_BITS + shift
     search.slot_kind[slot], search.slot_operation[slot] = search.kind[operation], operation
     return slot
 
 
-def order_equivalent_operations(search: Search, slot: int) -> None:
+@cython.cfunc
+def order_equivalent_operations(search: Search, slot: Word) -> None:
     """Record which pending operations of the same kind return before the one in `slot`, and which after it."""
     words, deadline = search.scalars.mask_words, search.deadline[search.slot_operation[slot]]
     for word in range(words):
@@ -135,12 +140,13 @@ def order_equivalent_operations(search: Search, slot: int) -> None:
             and search.pending[other // SLOT_BITS] >> other % SLOT_BITS & 1
         ):
             if search.deadline[search.slot_operation[other]] < deadline:
-                search.slot_equivalents[slot * words + other // SLOT_BITS] |= 1 << other % SLOT_BITS
+                search.slot_equivalents[slot * words + other // SLOT_BITS] |= ONE << other % SLOT_BITS
             elif other != slot:
-                search.slot_equivalents[other * words + slot // SLOT_BITS] |= 1 << slot % SLOT_BITS
+                search.slot_equivalents[other * words + slot // SLOT_BITS] |= ONE << slot % SLOT_BITS
 
 
-def process_return(search: Search, operation: int) -> int:
+@cython.cfunc
+def process_return(search: Search, operation: Word) -> Word:
     """Keep the configurations in which the returning operation is discharged or can be. Return the status.
 
     A beam pass may stop expanding early, and tries indeterminate operations only if nothing else survives. After a
@@ -175,10 +181,11 @@ def process_return(search: Search, operation: int) -> int:
     return FINISHED
 
 
-def begin_return(search: Search, operation: int) -> None:
+@cython.cfunc
+def begin_return(search: Search, operation: Word) -> None:
     """Divide the frontier into configurations that survive and those to expand. Some are both."""
     scalars = search.scalars
-    word, bit = search.slot[operation] // SLOT_BITS, 1 << search.slot[operation] % SLOT_BITS
+    word, bit = search.slot[operation] // SLOT_BITS, ONE << search.slot[operation] % SLOT_BITS
     scalars.returning_word, scalars.returning, scalars.footprint = word, bit, search.footprint[search.kind[operation]]
     scalars.generation += 1
     scalars.expanded = scalars.worklist_size = scalars.survivor_count = 0
@@ -196,7 +203,8 @@ def begin_return(search: Search, operation: int) -> None:
             scalars.worklist_size += 1
 
 
-def expand_configuration(search: Search, config: int) -> int:
+@cython.cfunc
+def expand_configuration(search: Search, config: Word) -> Word:
     """Add a child configuration for every pending or indeterminate operation that can be linearized next.
 
     Returns FINISHED, or the status with which `linearize_operation` asked for a transition or for capacity.
@@ -233,7 +241,8 @@ def expand_configuration(search: Search, config: int) -> int:
     return FINISHED
 
 
-def is_first_equivalent(search: Search, row: int, slot: int) -> bool:
+@cython.cfunc
+def is_first_equivalent(search: Search, row: Word, slot: Word) -> Bool:
     """Return whether no equivalent, equally usable operation returns earlier. `row` is the offset of the masks."""
     words, hidden = search.scalars.mask_words, search.discharged[row + slot // SLOT_BITS] >> slot % SLOT_BITS & 1
     for word in range(words):
@@ -245,7 +254,8 @@ def is_first_equivalent(search: Search, row: int, slot: int) -> bool:
     return True
 
 
-def linearize_operation(search: Search, config: int, kind: int, slot: int) -> int:
+@cython.cfunc
+def linearize_operation(search: Search, config: Word, kind: Word, slot: Word) -> Word:
     """Add the configuration that follows the operation in `slot`, or in crash class `~slot`. Return the status.
 
     Nothing is added, and the status is still FINISHED, if the operation is illegal or the result is dominated or
@@ -256,14 +266,15 @@ def linearize_operation(search: Search, config: int, kind: int, slot: int) -> in
     before = search.state[config]
     state = next_state(search, kind, before)
     if state == UNKNOWN_STATE:
-        return request_transition(search, kind, before)
+        return NEEDS_TRANSITION
     if state == ILLEGAL_STATE:
         return FINISHED
     if scalars.configuration_count == scalars.capacity:
         return NEEDS_CAPACITY
-    child, overwrites, observed = write_child(search, config, slot, state), search.flags[kind] == OVERWRITE, 0
+    child, observed = write_child(search, config, slot, state), 0
+    overwrites: Bool = search.flags[kind] == OVERWRITE
     for word in range(scalars.mask_words):
-        bit = 1 << slot % SLOT_BITS if slot // SLOT_BITS == word else 0
+        bit = ONE << slot % SLOT_BITS if slot // SLOT_BITS == word else 0
         discharged = search.discharged[config * scalars.mask_words + word] | bit
         more = find_legal_reads(search, state, word, search.observers[word] & ~discharged)
         if more < 0:
@@ -286,7 +297,8 @@ def linearize_operation(search: Search, config: int, kind: int, slot: int) -> in
     return FINISHED
 
 
-def write_child(search: Search, config: int, slot: int, state: int) -> int:
+@cython.cfunc
+def write_child(search: Search, config: Word, slot: Word, state: Word) -> Word:
     """Write a child of `config`, except for its masks, and return its index. It is not counted yet."""
     classes, child = search.scalars.class_count, search.scalars.configuration_count
     search.state[child] = state
@@ -299,7 +311,8 @@ def write_child(search: Search, config: int, slot: int, state: int) -> int:
     return child
 
 
-def find_legal_reads(search: Search, state: int, word: int, observers: int) -> int:
+@cython.cfunc
+def find_legal_reads(search: Search, state: Word, word: Word, observers: Word) -> Word:
     """Return the mask of the given reads that are legal in the state, or -1 if a transition is missing."""
     legal = shift = 0
     while observers >> shift:
@@ -307,15 +320,15 @@ def find_legal_reads(search: Search, state: int, word: int, observers: int) -> i
             kind = search.slot_kind[word * SLOT_BITS + shift]
             reached = next_state(search, kind, state)
             if reached == UNKNOWN_STATE:
-                request_transition(search, kind, state)
                 return -1
             if reached == state:
-                legal |= 1 << shift
+                legal |= ONE << shift
         shift += 1
     return legal
 
 
-def enqueue_child(search: Search, config: int, child: int) -> None:
+@cython.cfunc
+def enqueue_child(search: Search, config: Word, child: Word) -> None:
     """Add a new configuration to the survivors, to the worklist, or to both."""
     scalars = search.scalars
     word, target = scalars.returning_word, scalars.returning
@@ -323,8 +336,8 @@ def enqueue_child(search: Search, config: int, child: int) -> None:
     if (
         search.discharged[config * scalars.mask_words + word] & target
     ):  # its parent survived: only a visible occurrence is new
-        survives = visible & target != 0
-        needs_expansion = not survives
+        survives: Bool = visible & target != 0
+        needs_expansion: Bool = not survives
     else:
         survives = search.discharged[child * scalars.mask_words + word] & target != 0
         needs_expansion = not survives or search.hideable[word] & ~visible & target != 0
@@ -336,6 +349,7 @@ def enqueue_child(search: Search, config: int, child: int) -> None:
         scalars.worklist_size += 1
 
 
+@cython.cfunc
 def update_frontier(search: Search) -> None:
     """Make the survivors the next frontier. Drop those that are dominated, and those beyond the beam width."""
     scalars = search.scalars
@@ -363,6 +377,7 @@ def update_frontier(search: Search) -> None:
         trim_to_beam_width(search)
 
 
+@cython.cfunc
 def end_return(search: Search) -> None:
     """Free the slot of the operation that returned."""
     scalars = search.scalars
@@ -374,9 +389,3 @@ def end_return(search: Search) -> None:
     for slot in range(scalars.max_pending):
         search.slot_equivalents[slot * scalars.mask_words + word] &= others
     scalars.returning = 0
-
-
-def request_transition(search: Search, kind: int, state: int) -> int:
-    """Record which transition the table lacks, and return the status that asks the scheduler for it."""
-    search.scalars.missing_kind, search.scalars.missing_state = kind, state
-    return NEEDS_TRANSITION

@@ -4,7 +4,8 @@ The key with the fewest operations comes first. The operations of a key are numb
 """
 
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, SHAPE
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words
 from splitbrain.checkers.linearizability.search.kernels.frontier import (
     COMPLETES,
     FINISHED,
@@ -27,9 +28,8 @@ from splitbrain.checkers.linearizability.search.kernels.transitions import IRREL
 FIRST_PASS_STEPS, FIRST_PASS_STRING_STEPS = 1, 4  # per event, for a pass without a beam width
 
 
-def load_history(
-    search: Search, flags: Integers, footprints: Integers, kind: Integers, key: Integers, events: Integers
-) -> None:
+@cython.ccall
+def load_history(search: Search, flags: Words, footprints: Words, kind: Words, key: Words, events: Words) -> None:
     """Copy the flags and footprint of each kind, the kind and key of each operation, and the events into `search`.
 
     Operations and events are regrouped by key.
@@ -43,7 +43,8 @@ def load_history(
     group_by_key(search, kind, key, events)
 
 
-def group_by_key(search: Search, kind: Integers, key: Integers, events: Integers) -> None:
+@cython.cfunc
+def group_by_key(search: Search, kind: Words, key: Words, events: Words) -> None:
     """Group operations and events by key, the smallest key first."""
     keys = search.scalars.keys
     if keys == 1:
@@ -77,7 +78,8 @@ def group_by_key(search: Search, kind: Integers, key: Integers, events: Integers
         first_event[cursor] += 1
 
 
-def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None:
+@cython.cfunc
+def rank_keys(rank: Words, sizes: Words, key: Words, keys: Word) -> None:
     """Write the rank of each key by its number of operations. Ties are broken by the first call.
 
     `rank` and the scratch array `sizes` must be all zeros.
@@ -97,7 +99,8 @@ def rank_keys(rank: Integers, sizes: Integers, key: Integers, keys: int) -> None
         sizes[size] += 1
 
 
-def search_keys(search: Search) -> int:
+@cython.ccall
+def search_keys(search: Search) -> Word:
     """Resume the current pass, continue with the next key after each linearization, and return the status."""
     scalars = search.scalars
     while scalars.key < scalars.keys:
@@ -116,7 +119,8 @@ def search_keys(search: Search) -> int:
     return FINISHED
 
 
-def begin_key(search: Search) -> int:
+@cython.cfunc
+def begin_key(search: Search) -> Word:
     """Prepare the current key for its first pass, and return the status of the search."""
     scalars = search.scalars
     if scalars.has_string_states:
@@ -135,7 +139,8 @@ def begin_key(search: Search) -> int:
     return FINISHED
 
 
-def build_trie(search: Search) -> bool:
+@cython.cfunc
+def build_trie(search: Search) -> Bool:
     """Build a trie of the strings that the key's reads returned, and look up its writes. Return false if full."""
     rows = search.rows
     clear_trie(search)
@@ -155,6 +160,7 @@ def build_trie(search: Search) -> bool:
     return True
 
 
+@cython.cfunc
 def classify_operations(search: Search) -> None:
     """Select the relevant events, and determine the deadline or the crash class of each operation."""
     scalars = search.scalars

@@ -5,12 +5,15 @@ record which operations were linearized visibly, and when. Unobserved overwrites
 and get their positions here. Until then they wait in the first `deferred` elements of `slot_operation`.
 """
 
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier import COMPLETES
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE
 from splitbrain.checkers.linearizability.search.kernels.transitions import OBSERVER, OVERWRITE, next_state
 
 
+@cython.cfunc
 def write_linearization(search: Search) -> None:
     """Write the linearization of the current key to `search.order`."""
     scalars, order = search.scalars, search.order
@@ -41,7 +44,8 @@ def write_linearization(search: Search) -> None:
     search.order_length[scalars.key] = end - begin
 
 
-def trace_back_survivor(search: Search) -> int:
+@cython.cfunc
+def trace_back_survivor(search: Search) -> Word:
     """Store the configurations on the path to the first survivor in the worklist, and return their number.
 
     Also marks the completed operations on that path as `effective`.
@@ -60,7 +64,8 @@ def trace_back_survivor(search: Search) -> int:
     return path_length
 
 
-def enqueue_crashed(search: Search, operation: int) -> None:
+@cython.cfunc
+def enqueue_crashed(search: Search, operation: Word) -> None:
     """Append a crashed operation to the queue of its class."""
     crash_class = search.crash_class[operation]
     search.next_equivalent[operation] = -1
@@ -71,14 +76,16 @@ def enqueue_crashed(search: Search, operation: int) -> None:
     search.last_equivalent[crash_class] = operation
 
 
-def dequeue_crashed(search: Search, crash_class: int) -> int:
+@cython.cfunc
+def dequeue_crashed(search: Search, crash_class: Word) -> Word:
     """Remove and return the crashed operation of the class that was called first."""
-    operation: int = search.first_equivalent[crash_class]
+    operation = search.first_equivalent[crash_class]
     search.first_equivalent[crash_class] = search.next_equivalent[operation]
     return operation
 
 
-def emit_hidden_overwrites(search: Search, end: int, deferred: int) -> tuple[int, int]:
+@cython.cfunc
+def emit_hidden_overwrites(search: Search, end: Word, deferred: Word) -> tuple[Word, Word]:
     """Append the deferred overwrites just before one that hides them. Return the new `end` and `deferred`."""
     remaining = 0
     for index in range(deferred):
@@ -92,13 +99,14 @@ def emit_hidden_overwrites(search: Search, end: int, deferred: int) -> tuple[int
     return end, remaining
 
 
-def emit_invisible_operations(search: Search, end: int, deferred: int, state: int) -> tuple[int, int]:
+@cython.cfunc
+def emit_invisible_operations(search: Search, end: Word, deferred: Word, state: Word) -> tuple[Word, Word]:
     """Append deferred reads that are legal now, and appends to an unseen string. Return `end` and `deferred`."""
     remaining = 0
     for index in range(deferred):
         operation = search.slot_operation[index]
         kind = search.kind[operation]
-        is_invisible = search.flags[kind] == OBSERVER or (
+        is_invisible: Bool = search.flags[kind] == OBSERVER or (
             search.flags[kind] != OVERWRITE and search.scalars.has_string_states and state == UNSEEN_NODE
         )
         if is_invisible and next_state(search, kind, state) == state:

@@ -5,23 +5,28 @@ their nodes are. A string that is not a prefix of any of them is UNSEEN_NODE: no
 to it.
 """
 
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search, Trie
 
 NO_NODE, UNSEEN_NODE, ROOT = 0, 1, 2  # the root is the empty string
 
 
+@cython.cfunc
 def clear_trie(search: Search) -> None:
     """Reset the trie so that it holds only the empty string."""
     search.scalars.trie_node_count = ROOT + 1
     search.trie.child[ROOT] = NO_NODE
 
 
-def has_room(search: Search, length: int) -> bool:
+@cython.cfunc
+def has_room(search: Search, length: Word) -> Bool:
     """Return whether a string of that many bytes can be added."""
-    return search.scalars.trie_node_count + length <= search.scalars.trie_capacity
+    return search.scalars.trie_node_count + length <= len(search.trie.child)
 
 
-def insert_string(search: Search, begin: int, end: int) -> int:
+@cython.cfunc
+def insert_string(search: Search, begin: Word, end: Word) -> Word:
     """Add the string `blob[begin:end]` to the trie, and return its node."""
     trie, node = search.trie, ROOT
     for offset in range(begin, end):
@@ -36,7 +41,8 @@ def insert_string(search: Search, begin: int, end: int) -> int:
     return node
 
 
-def follow_string(search: Search, node: int, begin: int, end: int) -> int:
+@cython.cfunc
+def follow_string(search: Search, node: Word, begin: Word, end: Word) -> Word:
     """Return the node reached by appending `blob[begin:end]`, or UNSEEN_NODE."""
     for offset in range(begin, end):
         node = find_child(search.trie, node, search.blob[offset])
@@ -45,9 +51,10 @@ def follow_string(search: Search, node: int, begin: int, end: int) -> int:
     return node
 
 
-def find_child(trie: Trie, node: int, byte: int) -> int:
+@cython.cfunc
+def find_child(trie: Trie, node: Word, byte: Word) -> Word:
     """Return the node of the string extended by one byte, or NO_NODE."""
-    child: int = trie.child[node]
+    child = trie.child[node]
     while child != NO_NODE and trie.byte[child] != byte:
         child = trie.sibling[child]
     return child

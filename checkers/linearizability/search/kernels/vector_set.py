@@ -5,40 +5,45 @@ its first word, which is preceded by the next vector in its bucket and by its le
 written at `pool[DRAFT]`, and stays there unless an equal vector exists.
 """
 
-from splitbrain.checkers.jit.python_backend import Integers
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Bool, Word, Words
 
 DRAFT, BUCKETS, BUCKET_MASK, MAX_LENGTH = range(4)  # the header
 LINK, LENGTH = -2, -1
 FIRST = 6
 WORDS_PER_BUCKET = 8
 LOW_BITS = (1 << 62) - 1
+MULTIPLIER = 0x2545F4914F6CDD1D
 
 
-def mix_bits(number: int) -> int:
+@cython.cfunc
+def mix_bits(number: Word) -> Word:
     """Return a hash of an integer. Only low bits count, so that Python and machine integers agree."""
-    number = number * 0x2545F4914F6CDD1D & LOW_BITS
+    number = number * MULTIPLIER & LOW_BITS
     return number ^ number >> 29
 
 
-def find_vector_bucket(pool: Integers, vector: int) -> int:
+@cython.cfunc
+def find_vector_bucket(pool: Words, vector: Word) -> Word:
     """Return the offset of the hash bucket of a vector."""
     mixed = pool[vector + LENGTH]
     for offset in range(vector, vector + pool[vector + LENGTH]):
         mixed = mix_bits(mixed ^ pool[offset])
-    bucket: int = pool[BUCKETS] + (mix_bits(mixed) & pool[BUCKET_MASK])
-    return bucket
+    return pool[BUCKETS] + (mix_bits(mixed) & pool[BUCKET_MASK])
 
 
-def has_space(pool: Integers) -> bool:
+@cython.ccall
+def has_space(pool: Words) -> Bool:
     """Return whether a vector with one word more than the longest can be kept, and another be drafted after it."""
-    return bool(pool[DRAFT] + 2 * (pool[MAX_LENGTH] + 2 - LINK) <= pool[BUCKETS])
+    return pool[DRAFT] + 2 * (pool[MAX_LENGTH] + 2 - LINK) <= pool[BUCKETS]
 
 
-def intern_draft(pool: Integers) -> int:
+@cython.cfunc
+def intern_draft(pool: Words) -> Word:
     """Return the offset of the stored vector equal to the draft, storing it if it is new; 0 if there is no space."""
-    draft: int = pool[DRAFT]
+    draft = pool[DRAFT]
     length, head = pool[draft + LENGTH], find_vector_bucket(pool, draft)
-    other: int = pool[head]
+    other = pool[head]
     while other:
         offset = LENGTH
         while offset < length and pool[other + offset] == pool[draft + offset]:
@@ -53,7 +58,8 @@ def intern_draft(pool: Integers) -> int:
     return draft
 
 
-def rehash_vectors(old: Integers, pool: Integers, vector: int, words: int) -> int:
+@cython.ccall
+def rehash_vectors(old: Words, pool: Words, vector: Word, words: Word) -> Word:
     """Copy about `words` words from `old`, starting at `vector`, and return the next vector to copy.
 
     `pool` is initially all zeros, and its length is a power of two.

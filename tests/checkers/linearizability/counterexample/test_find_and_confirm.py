@@ -89,8 +89,8 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
 
 @pytest.mark.parametrize("engine", ["auto", "search"])
 @pytest.mark.parametrize("name", ["register", "kv"])
-def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, monkeypatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.linearizability.dispatch.select_backend", lambda *_: loops)
+@pytest.mark.usefixtures("both_kernels")
+def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, monkeypatch) -> None:
     monkeypatch.setattr("splitbrain.checkers.budget.ITEMS_PER_CLOCK_READ", 4)
     write, read = ("put", "get") if name == "kv" else ("write", "read")
     operations = [*(op(write, 2 * n, 2 * n + 3, "ab"[n > 5]) for n in range(20)), op(read, 50, 51, result="a")]
@@ -106,21 +106,6 @@ def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, loops, m
         verdict = check(operations, watched, engine=engine, budget=budget, clock=count().__next__).verdict
         assert verdict == "invalid" or (verdict == "unknown" and not any(named)), limit
     assert any(named)
-
-
-def test_a_contradiction_does_not_wait_for_the_compiler(monkeypatch) -> None:
-    pytest.importorskip("numba")
-    monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.kernels.numba_flat_memory.FlatMemory.is_ready", lambda: False
-    )
-    monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.kernels.numba_flat_memory.FlatMemory.__init__",
-        lambda *_: pytest.fail("compiled"),
-    )
-    searched = [op("write", n, 9, 1, key="b") for n in range(5)]
-    refuted = [op("write", 0, 2, 1, key="a"), op("write", 1, 3, 2, key="a"), op("read", 4, 5, key="a")]
-    result = check(refuted + searched, "register", all_keys=True, budget=Budget(seconds=1), clock=lambda: 0)
-    assert [one.verdict for one in result.keys] == ["invalid", "valid"]
 
 
 def test_the_time_limit_ends_what_never_reads_the_clock(tmp_path: Path) -> None:

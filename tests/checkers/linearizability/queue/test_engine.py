@@ -47,8 +47,9 @@ def test_verdicts_witnesses_and_windows_agree_with_brute_force(name):
 
 
 @pytest.mark.slow
-def test_longer_histories_agree_with_the_search(loops):
-    found = outcomes(range(600), 16, loops)
+@pytest.mark.usefixtures("both_kernels")
+def test_longer_histories_agree_with_the_search():
+    found = outcomes(range(600), 16)
     assert all(found[name, "linearizable"] and found[name, "not linearizable"] for name in MODELS)
     assert not any(found[name, "undecided"] for name in MODELS)
 
@@ -80,13 +81,14 @@ def test_the_first_violation_is_named_even_if_it_is_among_repeated_values():
     assert check(in_turn(*puts, ("dequeue", 1), ("dequeue", 3)), "queue").violation.blocked.result == 1
 
 
-def test_an_unfinished_pop_is_saved_for_the_pop_that_cannot_wait(loops):
+@pytest.mark.usefixtures("both_kernels")
+def test_an_unfinished_pop_is_saved_for_the_pop_that_cannot_wait():
     operations = timed(
         ("push", 1, 0, 1), ("push", 2, 2, 3), ("pop", None, 4, None), ("pop", 1, 5, 20),
         ("push", 3, 6, 7), ("push", 4, 8, 9), ("pop", 3, 10, 11), ("pop", None, 12, None),
     )  # fmt: skip
     for some, answer in ((operations, Answer.LINEARIZABLE), (operations[:-1], Answer.NOT_LINEARIZABLE)):
-        assert engine.decide(History.of_operations(some), models.stack(), Meter(Budget()), loops).answer is answer
+        assert engine.decide(History.of_operations(some), models.stack(), Meter(Budget())).answer is answer
     assert check(operations[:-1], "stack").verdict is Verdict.INVALID
 
 
@@ -136,7 +138,8 @@ def test_a_queue_with_a_step_of_the_user_is_judged_by_that_step():
 
 
 @pytest.mark.parametrize("spelled", [lambda n: n - 3, str, lambda n: [n, 0], float])
-def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch):
+@pytest.mark.usefixtures("both_kernels")
+def test_a_recording_is_decided_like_its_operations(spelled, monkeypatch):
     monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
     for seed in range(60):
         history, model = made(seed, 12)
@@ -149,15 +152,15 @@ def test_a_recording_is_decided_like_its_operations(loops, spelled, monkeypatch)
             )
         recorded = History.of_events(events)
         both = recorded, History(list(recorded), "built")
-        first, second = (engine.decide(one, model, Meter(Budget()), loops) for one in both)
+        first, second = (engine.decide(one, model, Meter(Budget())) for one in both)
         assert first is second or msgspec.structs.replace(first, rows=None) == msgspec.structs.replace(
             second, rows=None
         ), seed
 
 
 @pytest.mark.parametrize("name", MODELS)
-def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linearizability.witness_replay.select_backend", lambda _: loops)
+@pytest.mark.usefixtures("both_kernels")
+def test_all_replays_accept_the_same_orders(name, monkeypatch):
     for seed in range(20):
         history = service_history(Random(seed), name, 4)
         for order in (*permutations(range(4)), *permutations(range(4), 3), (0, 1, 2, 3, 3)):
@@ -167,13 +170,14 @@ def test_all_replays_accept_the_same_orders(name, loops, monkeypatch):
             )
             assert pure == mutable, (seed, order)
             claim = Decision(
-                Answer.LINEARIZABLE, "", order=order, rows=encode_operations(history.operations, MODELS[name], loops)
+                Answer.LINEARIZABLE, "", order=order, rows=encode_operations(history.operations, MODELS[name])
             )
             assert pure <= is_valid_columnar_witness(claim, history, range(4), MODELS[name]) <= oracle, (seed, order)
 
 
 @pytest.mark.parametrize("budget", [Budget(seconds=5), Budget(bytes=1000), Budget(steps=10)])
-def test_a_sweep_heeds_the_budget(loops, budget, monkeypatch):
+@pytest.mark.usefixtures("both_kernels")
+def test_a_sweep_heeds_the_budget(budget, monkeypatch):
     monkeypatch.setattr(engine, "EVENTS_PER_CALL", 10)
     history = History.of_operations(in_turn(*(("push", n) for n in range(100))))
-    assert engine.decide(history, models.stack(), Meter(budget, count().__next__), loops).answer is Answer.OUT_OF_BUDGET
+    assert engine.decide(history, models.stack(), Meter(budget, count().__next__)).answer is Answer.OUT_OF_BUDGET

@@ -57,7 +57,8 @@ def history_of(name, random):
 
 
 @pytest.mark.parametrize("name", INITIAL)
-def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, loops, monkeypatch):
+@pytest.mark.usefixtures("both_kernels")
+def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, monkeypatch):
     monkeypatch.setattr(
         "splitbrain.checkers.linearizability.search.vector_set_memory.MIN_WORDS", 32
     )  # so that pools have to grow
@@ -65,9 +66,9 @@ def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name,
     for seed in range(200):
         history, model = history_of(name, Random(seed)), models.get(name, INITIAL[name] if seed % 2 else None)
         relevant = [one for one in history if model.is_relevant(one)]
-        states = VectorStates.for_history(history.columns, model, loops)
+        states = VectorStates.for_history(history.columns, model)
         assert name == "multi-register" or states.state(FIRST) == model.initial
-        wide = FrontierSearch(history.columns, states, loops).decide(Meter(Budget()))
+        wide = FrontierSearch(history.columns, states).decide(Meter(Budget()))
         deep = DepthFirstSearch(history, model, states).resume(10**6, Meter(Budget()))
         if is_linearizable(relevant, model):
             assert [replay(history.at(one.order), relevant, model) for one in (wide, deep)] == [None, None], seed
@@ -77,13 +78,14 @@ def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name,
 
 
 @pytest.mark.parametrize("idle", [SLOT_BITS - 2, 2 * SLOT_BITS - 1])
-def test_operations_on_both_sides_of_the_end_of_a_word(idle, loops):
+@pytest.mark.usefixtures("both_kernels")
+def test_operations_on_both_sides_of_the_end_of_a_word(idle):
     model = models.cas_register(0)
     waiting = [Operation(f="read", result=0, process=100 + n, call_time=-1, return_time=100) for n in range(idle)]
     for seed in range(120):
         few = register_history(Random(seed), 8).operations
         history = History.of_operations([*waiting, *few])
-        found = FrontierSearch(history.columns, VectorStates.for_history(history.columns, model, loops), loops).decide(
+        found = FrontierSearch(history.columns, VectorStates.for_history(history.columns, model)).decide(
             Meter(Budget())
         )
         if is_linearizable(few, model):
@@ -92,7 +94,8 @@ def test_operations_on_both_sides_of_the_end_of_a_word(idle, loops):
             assert found.answer is Answer.NOT_LINEARIZABLE, seed
 
 
-def test_sets_larger_than_a_word_and_sums_larger_than_a_word(loops):
+@pytest.mark.usefixtures("both_kernels")
+def test_sets_larger_than_a_word_and_sums_larger_than_a_word():
     adds = [Operation(f="add", value=n, call_time=n, return_time=n + 1) for n in range(130)]
     read = Operation(f="read", result=[*range(130)], call_time=200, return_time=201)
     assert check([*adds, read], "set", engine="search").verdict is Verdict.VALID
@@ -102,7 +105,8 @@ def test_sets_larger_than_a_word_and_sums_larger_than_a_word(loops):
 
 
 @pytest.mark.parametrize("name", INITIAL)
-def test_a_prefix_knows_nothing_of_later_replies(name, loops):
+@pytest.mark.usefixtures("both_kernels")
+def test_a_prefix_knows_nothing_of_later_replies(name):
     model = models.get(name, INITIAL[name])
     for seed in range(300 if model.versioned else 30):
         random = Random(seed)
@@ -110,8 +114,8 @@ def test_a_prefix_knows_nothing_of_later_replies(name, loops):
         whole = History.of_operations(replace(one, version=random.choice([None, one.version])) for one in operations)
         assert len(whole.columns.kind) == len(whole)  # so that its prefixes inherit its kinds
         for prefix in (whole.prefix(place) for place, one in enumerate(whole) if one.returned):
-            states = VectorStates.for_history(prefix.columns, model, loops)
-            answer = FrontierSearch(prefix.columns, states, loops).answer(Meter(Budget()))
+            states = VectorStates.for_history(prefix.columns, model)
+            answer = FrontierSearch(prefix.columns, states).answer(Meter(Budget()))
             assert (answer is Answer.LINEARIZABLE) == is_linearizable([*filter(model.is_relevant, prefix)], model), seed
 
 

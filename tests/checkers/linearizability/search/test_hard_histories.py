@@ -124,7 +124,7 @@ def explosive(count: int, reads: int = 0) -> list[Operation]:
     return [*adds, first, *peace]
 
 
-@pytest.mark.usefixtures("compiled_search")
+@pytest.mark.usefixtures("compiled_kernels")
 def test_an_explosion_ends_within_its_budget_of_memory() -> None:
     limit = 4_000_000
     history = History.of_operations(explosive(30))

@@ -8,8 +8,6 @@ from splitbrain.checkers import Budget, History, Operation, Verdict, check, mode
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, StringTable, encode
 from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.jit.load_backend import get_python_backend, load_numba_backend
-from splitbrain.checkers.jit.python_backend import Backend
 from splitbrain.checkers.linearizability.dispatch import KeyDecisions
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
@@ -31,11 +29,11 @@ def operation(f: str, text: object, call: int, back: int | None, *, key: str = "
     )  # fmt: skip
 
 
-def search(history: History, loops: Backend, model: models.Model = KV) -> FrontierSearch:
+def search(history: History, model: models.Model = KV) -> FrontierSearch:
     """All keys of the history laid out for one search."""
-    texts = StringStates.for_history(history, model, loops)
+    texts = StringStates.for_history(history, model)
     assert texts is not None
-    return FrontierSearch(history.columns, texts, loops, by_key=True)
+    return FrontierSearch(history.columns, texts, by_key=True)
 
 
 def of_key(found: FrontierSearch, place: int, meter: Meter | None = None) -> Decision:
@@ -45,21 +43,22 @@ def of_key(found: FrontierSearch, place: int, meter: Meter | None = None) -> Dec
     return decision
 
 
-def decided(history: History, loops: Backend, model: models.Model = KV) -> list[tuple[History, Decision]]:
+def decided(history: History, model: models.Model = KV) -> list[tuple[History, Decision]]:
     """Each key's history and what the search of all keys says of it."""
-    found = search(history, loops, model)
+    found = search(history, model)
     return [(part, of_key(found, place)) for place, part in enumerate(history.by_key())]
 
 
 @pytest.mark.parametrize("seeds", sweep([range(300), range(300, 1500)], few=1), ids=str)
 @pytest.mark.parametrize("initial", ["", "ab"])
-def test_all_keys_at_once_agree_with_brute_force(loops: Backend, initial: str, seeds: range) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_all_keys_at_once_agree_with_brute_force(initial: str, seeds: range) -> None:
     model, said = models.get("kv", initial), {True: 0, False: 0}
     for seed in seeds:
         history = keyed_text_history(Random(seed), Random(seed).randint(1, 14), initial)
-        if StringStates.for_history(history, model, loops) is None:
+        if StringStates.for_history(history, model) is None:
             continue
-        for part, decision in decided(history, loops, model):
+        for part, decision in decided(history, model):
             operations = [one for one in part if model.is_relevant(one)]
             linearizable = by_subsets(operations, model)
             assert (decision.answer is Answer.LINEARIZABLE) == linearizable, seed
@@ -71,11 +70,12 @@ def test_all_keys_at_once_agree_with_brute_force(loops: Backend, initial: str, s
     assert min(said.values()) > len(seeds) // 15
 
 
-def test_the_answer_is_that_of_the_first_key_that_has_no_linearization(loops: Backend) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_the_answer_is_that_of_the_first_key_that_has_no_linearization() -> None:
     good = [operation("append", "a", 0, 1, key="x"), operation("get", "a", 2, 3, key="x")]
     bad = [operation(f, "a", 4 + n, 4 + n, key="y") for n, f in enumerate(["append", "append", "get"])]
     late = [operation("append", "b", 10 + n, 10 + n, key="z") for n in range(4)]
-    found = search(History.of_operations([*late, *good, *bad]), loops)
+    found = search(History.of_operations([*late, *good, *bad]))
     assert [found.answer(Meter(Budget())) for _ in range(2)] == [Answer.NOT_LINEARIZABLE] * 2
     first, second, third = [of_key(found, place) for place in range(3)]
     assert list(first.order) == [0, 1]
@@ -87,18 +87,20 @@ HIDDEN = [operation("append", "z", 0, 1)]  # no get sees it
 
 
 @pytest.mark.parametrize("seen", ["p", "px"])
-def test_an_append_that_nobody_sees_may_take_place_before_a_put_or_after_it(loops: Backend, seen: str) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_an_append_that_nobody_sees_may_take_place_before_a_put_or_after_it(seen: str) -> None:
     history = History.of_operations(
         [*HIDDEN, operation("append", "x", 2, 9), operation("put", "p", 3, 4), operation("get", seen, 10, 11)]
     )
-    [(part, decision)] = decided(history, loops)
+    [(part, decision)] = decided(history)
     assert decision.answer is Answer.LINEARIZABLE
     assert replay([part.operations[place] for place in decision.order], part.operations, KV) is None
 
 
-def test_nothing_but_a_put_ends_what_nobody_sees(loops: Backend) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_nothing_but_a_put_ends_what_nobody_sees() -> None:
     history = History.of_operations([*HIDDEN, operation("append", "x", 2, 9), operation("get", "x", 10, 11)])
-    [(_, decision)] = decided(history, loops)
+    [(_, decision)] = decided(history)
     assert decision.answer is Answer.NOT_LINEARIZABLE
 
 
@@ -113,26 +115,26 @@ def test_nothing_but_a_put_ends_what_nobody_sees(loops: Backend) -> None:
         ([""], "", True),
     ],
 )
-def test_texts_are_equal_if_and_only_if_their_characters_are(
-    loops: Backend, written: list[str], seen: str, valid: bool
-) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_texts_are_equal_if_and_only_if_their_characters_are(written: list[str], seen: str, valid: bool) -> None:
     appends = [operation("append", text, 2 * n, 2 * n) for n, text in enumerate(written)]
-    [(_, decision)] = decided(History.of_operations([*appends, operation("get", seen, 90, 91)]), loops)
+    [(_, decision)] = decided(History.of_operations([*appends, operation("get", seen, 90, 91)]))
     assert (decision.answer is Answer.LINEARIZABLE) == valid
 
 
-def test_the_trie_grows(loops: Backend) -> None:
+@pytest.mark.usefixtures("both_kernels")
+def test_the_trie_grows() -> None:
     long = "a" * (INITIAL_NODES // 2)
     steps = [("put", long), ("append", long), ("append", "b"), ("get", long + long + "b")]
     operations = [operation(f, text, n, n, key=key) for key in "xy" for n, (f, text) in enumerate(steps)]
-    said = [decision.answer for _, decision in decided(History.of_operations(operations), loops)]
+    said = [decision.answer for _, decision in decided(History.of_operations(operations))]
     assert said == [Answer.LINEARIZABLE] * 2
 
 
 @pytest.mark.parametrize(("f", "text"), [("append", 1), ("put", 1), ("get", None)])
 def test_what_is_no_text_is_left_to_the_model(f: str, text: object) -> None:
     history = History.of_operations([operation("append", "a", 0, 1), operation(f, text, 2, 3)])
-    assert StringStates.for_history(history, KV, get_python_backend()) is None
+    assert StringStates.for_history(history, KV) is None
     assert check(history, KV).verdict is (Verdict.INVALID if f == "get" else Verdict.VALID)
 
 
@@ -144,22 +146,20 @@ def test_texts_and_what_is_none_may_be_on_one_key(model: str) -> None:
 
 
 def test_a_key_with_too_much_open_is_left_to_the_interpreted_loops() -> None:
-    pytest.importorskip("numba", reason="only machine words are too narrow")
     crowd = [operation("put", "a", 0, 200 + n, key="x") for n in range(70)]
     alone = [operation("put", "b", 0, 1, key="y"), operation("get", "b", 2, 3, key="y")]
     history = History.of_operations([*crowd, operation("get", "a", 100, 101, key="x"), *alone])
     for engine in ("auto", "search"):
-        judgement = KeyDecisions(history, KV, engine, Meter(Budget()), load=True)
+        judgement = KeyDecisions(history, KV, engine, Meter(Budget()))
         assert judgement.answer is Answer.LINEARIZABLE
         assert [decision.answer for _, decision in judgement] == [Answer.LINEARIZABLE] * 2
 
 
 def test_a_spent_budget_says_how_far_it_got_on_each_key() -> None:
-    loops = load_numba_backend() or get_python_backend()
     open_at_once = [operation("append", "a" * n, n, 50 + n, key=key) for key in "xy" for n in range(1, 16)]
     history = History.of_operations([*open_at_once, *(operation("get", "a" * 60, 20, 30, key=key) for key in "xy")])
     meter = Meter(Budget(steps=5))
-    found = search(history, loops)
+    found = search(history)
     both = [of_key(found, place, meter) for place in range(2)]
     assert [decision.answer for decision in both] == [Answer.OUT_OF_BUDGET] * 2
     assert both[0].progress.endswith("configurations")

@@ -1,1 +1,0 @@
-"""Run kernels as plain Python, or compile them with numba."""

@@ -1,0 +1,71 @@
+"""Load the extension modules into which the kernels were compiled, one for each algorithm."""
+
+import os
+from collections.abc import Callable
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Any, TypeVar
+from zlib import crc32
+
+Definition = TypeVar("Definition", bound=Callable[..., Any])
+
+PACKAGE = "splitbrain.compiled"
+CHECKERS = "splitbrain.checkers."
+SOURCES = {
+    "columns": ("history.columnar.column_kernels",),
+    "queue": tuple(
+        f"linearizability.queue.{module}"
+        for module in ("min_heap", "sweep_common", "queue_kernel", "stack_kernel", "encode_operations_kernel")
+    ),
+    "register": ("linearizability.register.zones_kernel",),
+    "replay": ("linearizability.queue.min_heap", "linearizability.witness_replay_kernel"),
+    "search": tuple(
+        f"linearizability.search.kernels.{module}"
+        for module in (
+            *("frontier_state_layout", "vector_set", "bytecode", "string_trie", "transitions"),
+            *("dominance_and_beam", "frontier", "reconstruct_witness", "frontier_per_key", "dfs"),
+        )
+    ),
+    "transactions": tuple(
+        f"transactions.kernels.{module}"
+        for module in ("read_flaws_and_dependencies", "json_scan", "graph_and_cycles", "verify_schedule")
+    ),
+}
+"""The modules of `checkers` that make up each extension module."""
+
+
+def source_path(module: str) -> Path:
+    """Return the file of a module of `checkers`."""
+    return Path(__file__).parent.parent.joinpath(*module.split(".")).with_suffix(".py")
+
+
+def compute_checksum(modules: list[str]) -> int:
+    """Return a checksum of the source files of these modules."""
+    return crc32(b"".join(source_path(module).read_bytes() for module in modules))
+
+
+@cache
+def load_extension(algorithm: str) -> ModuleType | None:
+    """Return the extension module, or None if it is missing, damaged, switched off or older than its sources."""
+    if os.environ.get("SPLITBRAIN_KERNELS") == "python":
+        return None
+    try:
+        extension = import_module(f"{PACKAGE}.{algorithm}")
+        # After an edit or a `git pull`, old machine code could disagree with the Python code that calls it.
+        return extension if compute_checksum(extension.DEPENDENCIES) == extension.CHECKSUM else None
+    except (ImportError, OSError):
+        return None
+
+
+def is_compiled(algorithm: str) -> bool:
+    """Return whether the kernels of an algorithm run as machine code."""
+    return load_extension(algorithm) is not None
+
+
+def find_compiled(definition: Definition) -> Definition:
+    """Return the compiled form of a kernel's function or class, or the definition itself if there is none."""
+    module = definition.__module__.removeprefix(CHECKERS)
+    extension = load_extension(next(algorithm for algorithm, modules in SOURCES.items() if module in modules))
+    return definition if extension is None else getattr(extension, definition.__name__)

@@ -1,0 +1,108 @@
+"""The compiled kernels agree with their sources, and are used only while they match them."""
+
+import ast
+import os
+import shutil
+import subprocess
+import sys
+from itertools import chain, repeat
+
+import pytest
+
+from splitbrain.checkers import Operation, check
+from splitbrain.checkers.kernels import status
+from splitbrain.checkers.kernels.extensions import SOURCES, source_path
+from support import ROOT
+from support.fuzz_kernels import compare
+
+REPORT = """
+from splitbrain import Operation, check
+from splitbrain.checkers.kernels.status import find_uncompiled
+stale = [Operation(f="write", value=1, call_time=0, return_time=1), Operation(f="read", call_time=2, return_time=3)]
+print(check(stale, "register", engine="search").verdict, *find_uncompiled())
+"""
+
+
+@pytest.mark.usefixtures("compiled_kernels")
+@pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.slow)])
+def test_both_forms_agree_with_each_other_and_with_brute_force(count):
+    sorts = compare(range(count))
+    assert sorts.keys() == {"queues", "transactions", "more than 64 open operations", "others"}
+
+
+@pytest.mark.usefixtures("python_kernels")
+def test_the_fixture_for_plain_python_replaces_the_compiled_kernels():
+    from splitbrain.checkers.linearizability.search.history_layout import search_keys
+
+    assert search_keys.__code__.co_filename.endswith("frontier_per_key.py")
+    assert status.find_uncompiled() == [*SOURCES]
+
+
+def test_no_kernel_shifts_a_literal_which_has_only_32_bits_in_c():
+    trees = [ast.parse(source_path(module).read_text()) for modules in SOURCES.values() for module in modules]
+    functions = [node for tree in trees for node in tree.body if isinstance(node, ast.FunctionDef)]
+    shifts = [node for tree in functions for node in ast.walk(tree) if isinstance(getattr(node, "op", 0), ast.LShift)]
+    assert shifts
+    assert not [ast.unparse(shift) for shift in shifts if isinstance(getattr(shift, "left", None), ast.Constant)]
+
+
+@pytest.fixture
+def package(tmp_path, compiled_kernels):
+    """Return a copy of the package, with its compiled kernels."""
+    ignored = shutil.ignore_patterns("harness", "raft_impl")
+    return shutil.copytree(ROOT / "src" / "splitbrain", tmp_path / "splitbrain", ignore=ignored)
+
+
+def report(package, **variables):
+    """Return the verdict on an invalid history, and the algorithms that were not compiled."""
+    command, environment = [sys.executable, "-c", REPORT], {**os.environ, **variables}
+    done = subprocess.run(command, cwd=package.parent, env=environment, capture_output=True, text=True, timeout=120)
+    assert not done.stderr
+    return done.stdout.split()
+
+
+@pytest.mark.slow
+def test_kernels_are_not_used_after_their_source_or_one_of_their_constants_has_changed(package):
+    assert report(package) == ["invalid"]
+    for name in ("linearizability/search/kernels/dfs.py", "history/columnar/value_table.py"):
+        with (package / "checkers" / name).open("a") as source:
+            source.write("# edited\n")
+    assert report(package) == ["invalid", "queue", "search", "transactions"]
+
+
+@pytest.mark.slow
+def test_damaged_or_missing_kernels_run_as_plain_python(package):
+    (package / "compiled" / "search.abi3.so").write_bytes(b"")
+    assert report(package) == ["invalid", "search"]
+    (package / "compiled" / "memory_views.abi3.so").unlink()
+    assert report(package) == ["invalid", *SOURCES]
+
+
+@pytest.mark.slow
+def test_the_compiled_kernels_can_be_switched_off(package):
+    assert report(package, SPLITBRAIN_KERNELS="python") == ["invalid", *SOURCES]
+
+
+def check_for(seconds):
+    """Run a check that takes that long by its own clock."""
+    clock = chain([0], repeat(seconds)).__next__
+    check([Operation(f="read", call_time=0, return_time=1)], "register", clock=clock)
+
+
+@pytest.mark.usefixtures("python_kernels")
+def test_a_slow_check_says_once_how_to_compile(caplog):
+    status._advise_once.cache_clear()
+    check_for(1)
+    assert not caplog.messages
+    check_for(60)
+    check_for(60)
+    (message,) = caplog.messages
+    assert "not compiled" in message
+    assert "apt-get install gcc python3-dev" in message
+
+
+@pytest.mark.usefixtures("compiled_kernels")
+def test_a_compiled_check_gives_no_advice(caplog):
+    status._advise_once.cache_clear()
+    check_for(60)
+    assert not caplog.messages
