@@ -22,10 +22,44 @@ runs:
     - uses: actions/setup-python@v5
       with:
         python-version: ${{ inputs.python }}
-    - shell: bash
-      run: pip install "${ACTION_PATH}[docker,fast,report]"
+    # hashFiles cannot see an action outside the workspace. A wheel also depends on the C library, and its version names
+    # the commit of a checkout.
+    - id: sources
+      shell: bash
+      working-directory: ${{ github.action_path }}
+      run: |
+        digest=$({
+          find pyproject.toml checkers docker harness raft_impl scripts src -name __pycache__ -prune -o -type f -print0 |
+            LC_ALL=C sort -z | xargs -0 sha256sum
+          python -c 'import platform; print(platform.libc_ver())'
+          if [ -e .git ]; then git rev-parse HEAD; fi
+        } | sha256sum)
+        echo "digest=${digest%% *}" >>"$GITHUB_OUTPUT"
+    - id: cache
+      uses: actions/cache/restore@v4
+      with:
+        path: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
+        key: splitbrain-wheel-${{ runner.os }}-${{ runner.arch }}-${{ steps.sources.outputs.digest }}
+    - id: build
+      if: steps.cache.outputs.cache-hit != 'true'
+      shell: bash
+      run: |
+        pip wheel --no-deps --wheel-dir "$WHEEL_DIR" "$ACTION_PATH"
+        echo "wheel=$(basename "$WHEEL_DIR"/*.whl)" >>"$GITHUB_OUTPUT"
       env:
         ACTION_PATH: ${{ github.action_path }}
+        WHEEL_DIR: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
+    # Saved at once, because actions/cache saves nothing after a failed campaign. A runner without a C compiler builds a
+    # pure-Python wheel, which other runners should not get.
+    - if: contains(steps.build.outputs.wheel, '-abi3-')
+      uses: actions/cache/save@v4
+      with:
+        path: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
+        key: ${{ steps.cache.outputs.cache-primary-key }}
+    - shell: bash
+      run: pip install "$(echo "$WHEEL_DIR"/*.whl)[docker,report]"
+      env:
+        WHEEL_DIR: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
     # A campaign that does not pass its gate, or that could not start, fails the step.
     - shell: bash
       run: splitbrain campaign "$PLAN" --store "$STORE" --gate --report junit,json,markdown,images --to report --artefact "$ARTEFACT" ${BASELINE:+--baseline "$BASELINE"}

@@ -1,8 +1,8 @@
 # For GitLab: `include` this file or copy it to .gitlab-ci.yml. Merge requests run for five minutes, schedules all night.
 # It installs the checked-out repository. In another project, set SPLITBRAIN to where splitbrain comes from, such as
-# SPLITBRAIN: "splitbrain[docker,fast] @ git+https://git.example.org/testing/splitbrain@main".
+# SPLITBRAIN: "splitbrain[docker] @ git+https://git.example.org/testing/splitbrain@main".
 variables:
-  SPLITBRAIN: ".[docker,fast]"
+  SPLITBRAIN: ".[docker]"
 
 .splitbrain:
   image: python:3.12-bookworm

@@ -96,7 +96,7 @@ def test_a_workflow_gives_the_action_what_it_asks_for_and_plans_that_exist(workf
 
 def test_gitlab_installs_what_is_checked_out():
     gitlab = yaml(GITLAB)
-    assert gitlab["variables"]["SPLITBRAIN"] == ".[docker,fast]"
+    assert gitlab["variables"]["SPLITBRAIN"] == ".[docker]"
     assert 'pip install "$SPLITBRAIN"' in gitlab[".splitbrain"]["before_script"]
 
 
@@ -107,6 +107,35 @@ def test_what_failed_is_known_the_next_night():
     assert saved["if"] == "always()"
     assert saved["with"].items() <= restored["with"].items()
     assert saved["with"]["key"].startswith(restored["with"]["restore-keys"])
+
+
+def test_the_action_saves_its_wheel_where_it_restores_it_and_before_the_campaign():
+    steps = yaml(ACTION)["runs"]["steps"]
+    restored, saved = (step for step in steps if step.get("uses", "").startswith("actions/cache/"))
+    built, installed = (step for step in steps if "WHEEL_DIR" in step.get("env", {}))
+    (campaign,) = (step for step in steps if "PLAN" in step.get("env", {}))
+    assert (
+        restored["with"]["path"] == saved["with"]["path"] == built["env"]["WHEEL_DIR"] == installed["env"]["WHEEL_DIR"]
+    )
+    assert all(part in restored["with"]["key"] for part in ("runner.os", "runner.arch", "sources.outputs.digest"))
+    assert steps.index(built) < steps.index(saved) < steps.index(campaign)
+
+
+def test_the_key_of_the_cached_wheel_changes_with_the_sources_only(tmp_path):
+    (script,) = (step["run"] for step in yaml(ACTION)["runs"]["steps"] if step.get("id") == "sources")
+    for name in ("checkers/__pycache__", "docker", "harness", "raft_impl", "scripts", "src", "docs"):
+        (tmp_path / name).mkdir(parents=True)
+
+    def digest_after_writing(name):
+        (tmp_path / name).write_text(name)
+        environment = {**os.environ, "PATH": f"{SCRIPTS}:{os.environ['PATH']}", "GITHUB_OUTPUT": "output"}
+        subprocess.run(["bash", "-e", "-o", "pipefail", "-c", script], cwd=tmp_path, env=environment, check=True)
+        return (tmp_path / "output").read_text().splitlines()[-1]
+
+    first = digest_after_writing("pyproject.toml")
+    assert re.fullmatch(r"digest=[0-9a-f]{64}", first)
+    assert digest_after_writing("docs/page.md") == digest_after_writing("checkers/__pycache__/api.pyc") == first
+    assert digest_after_writing("checkers/kernel.pxd") != first
 
 
 def test_each_job_of_a_matrix_has_an_artefact_of_its_own():
