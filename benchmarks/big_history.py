@@ -8,14 +8,13 @@ process of its own, and prints its seconds and peak memory as JSON. Every write 
 
 import argparse
 import json
-import os
-import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
+
+from timed_process import run_timed
 
 LENGTH = 103  # bytes of a line, padded by a field that is ignored
 
@@ -42,19 +41,15 @@ def main() -> None:
 
 def checked(path: Path) -> dict[str, object]:
     """Return what the check said, and what it took."""
-    command = [sys.executable, "-m", "splitbrain", "check", "--json", str(path)]
-    start = time.perf_counter()
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, cwd=Path(__file__).parents[1])
-    assert process.stdout is not None
-    said = json.loads(process.stdout.read())
-    _, _, used = os.wait4(process.pid, 0)
+    process = run_timed([sys.executable, "-m", "splitbrain", "check", "--json", str(path)])
+    (said,) = json.loads(process.stdout)["files"]
     return {
-        "verdict": said["files"][0]["verdict"],
-        "engine": said["files"][0]["engine"],
-        "reason": said["files"][0]["reason"],
-        "seconds": round(time.perf_counter() - start, 1),
-        "cpu seconds": round(used.ru_utime + used.ru_stime, 1),
-        "peak RSS, MB": round(used.ru_maxrss / 1024),
+        "verdict": said["verdict"],
+        "engine": said["engine"],
+        "reason": said["reason"],
+        "seconds": process.wall_s,
+        "cpu seconds": process.cpu_s,
+        "peak RSS, MB": process.peak_mb,
     }
 
 

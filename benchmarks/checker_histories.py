@@ -4,7 +4,7 @@ Every operation takes effect at one moment between its call and its return, a cr
 """
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import count as numbers
 from random import Random
 
@@ -106,8 +106,7 @@ def stale(random: Random, operations: list[Operation]) -> list[Operation]:
     return _spoiled(random, operations, lambda now: next((value for value in early if value != now), now))
 
 
-def _spoiled(random: Random, operations: list[Operation], result: "object") -> list[Operation]:
-    assert callable(result)
+def _spoiled(random: Random, operations: list[Operation], result: Callable[[object], object]) -> list[Operation]:
     late = range(3 * len(operations) // 4, len(operations))
     reads = [place for place in late if operations[place].f == "read" and operations[place].status == "ok"]
     spoiled = list(operations)
@@ -135,6 +134,65 @@ def simulated(
             one = replace(one, status="info", result=None, return_time=None, process=clients + number)
         operations.append(one)
     return operations
+
+
+def interleaved(random: Random, act: Act, count: int, clients: int) -> list[Operation]:
+    """Return the operations of clients that are idle a third of the time, in the order of their returns.
+
+    At each tick a random client takes its next step: it calls, its operation takes effect, or it returns.
+    """
+    call_times: dict[int, int] = {}
+    effects: dict[int, tuple[str, object, object, str | None]] = {}
+    operations: list[Operation] = []
+    ticks = numbers()
+    while len(operations) < count:
+        client, now = random.randrange(clients), next(ticks)
+        if client in effects:
+            (f, value, result, key), call = effects.pop(client), call_times.pop(client)
+            operations.append(
+                Operation(f=f, value=value, result=result, key=key, process=client, call_time=call, return_time=now)
+            )
+        elif client in call_times:
+            effects[client] = act(True)
+        elif len(operations) + len(call_times) < count:
+            call_times[client] = now
+    return operations
+
+
+def jepsen_register_history(random: Random, count: int, clients: int) -> list[Operation]:
+    """Return reads, writes and cas of five values, as in Jepsen's tests. A failed cas says nothing about the value."""
+    held: int | None = None
+
+    def act(_: bool) -> tuple[str, object, object, None]:
+        nonlocal held
+        (f,) = random.choices(["read", "write", "cas"], [4, 3, 3])
+        old, new = random.randrange(5), random.randrange(5)
+        if f == "read":
+            return f, None, held, None
+        if f == "cas" and held != old:
+            return f, (old, new), "fail", None
+        held = new
+        return f, new if f == "write" else (old, new), None, None
+
+    operations = interleaved(random, act, count, clients)
+    return [replace(one, status="fail", result=None) if one.result == "fail" else one for one in operations]
+
+
+def an_account(random: Random) -> Act:
+    """Return the object that `account_model.py` describes."""
+    balance = 0
+
+    def act(happens: bool) -> tuple[str, object, object, None]:
+        nonlocal balance
+        (f,), amount = random.choices(["balance", "deposit", "withdraw"], [30, 35, 35]), random.randint(1, 9)
+        if f == "balance":
+            return f, None, balance, None
+        if f == "withdraw" and amount > balance:
+            return f, amount, "refused", None
+        balance += (amount if f == "deposit" else -amount) * happens
+        return f, amount, "done", None
+
+    return act
 
 
 def a_queue(random: Random, name: str, values: int | None = None, depth: int = 0) -> Act:
@@ -201,11 +259,11 @@ def a_multi_register(random: Random, registers: int, values: int) -> Act:
     return act
 
 
-def a_store(random: Random, keys: int) -> Act:
+def a_store(random: Random, keys: int, functions: Sequence[str] = ("get", "put", "append")) -> Act:
     texts: dict[str, str] = {}
 
     def act(happens: bool) -> tuple[str, object, object, str]:
-        f, key = random.choice(["get", "put", "append"]), str(random.randrange(keys))
+        f, key = random.choice(functions), str(random.randrange(keys))
         if f == "get":
             return f, None, texts.get(key, ""), key
         value = f"{random.randrange(10**6)} "

@@ -15,8 +15,7 @@ import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import msgspec
-from checker_models import OBJECTS, events_of, valid, with_wrong_reply
+from checker_models import OBJECTS, valid, with_wrong_reply, write_history
 
 from splitbrain.checkers import Budget, check, formats
 
@@ -34,9 +33,7 @@ class WatchedClock:
 
 def write(path: Path, name: str, count: int, is_valid: bool) -> None:
     operations = valid(name, count)
-    path.write_bytes(
-        msgspec.json.Encoder().encode_lines(events_of(operations if is_valid else with_wrong_reply(operations)))
-    )
+    write_history(path, operations if is_valid else with_wrong_reply(operations))
 
 
 def measured(path: Path, model: str, limit_s: float) -> dict[str, object]:

@@ -1,13 +1,13 @@
-"""A long history of every model, valid and with one wrong reply, for `checker.py` and `checker_limits.py`."""
+"""A long history of every model, valid and with one wrong reply, for `checker_cases.py` and `checker_limits.py`."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count as numbers
+from pathlib import Path
 from random import Random
-from typing import Literal
 
 from checker_histories import Act, a_counter, a_multi_register, a_queue, a_set, a_store, simulated
-from msgspec import UNSET
+from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from splitbrain.checkers import Event, Operation
@@ -132,12 +132,25 @@ def with_wrong_reply(operations: list[Operation]) -> list[Operation]:
     return found
 
 
-def events_of(operations: list[Operation]) -> Iterator[Event]:
-    """Yield the events of ok and unfinished operations."""
-    events: list[tuple[float | None, Literal["invoke", "ok"], Operation, object]]
-    events = [(one.call_time, "invoke", one, one.value) for one in operations]
-    events += [(one.return_time, "ok", one, one.result) for one in operations if one.status == "ok"]
-    events.sort(key=lambda event: event[0] or 0)
-    for _, kind, one, value in events:
-        version = UNSET if kind == "invoke" or one.version is None else one.version
-        yield Event(type=kind, process=one.process, f=one.f, key=one.key, value=value, version=version)
+def write_history(path: Path, operations: list[Operation]) -> None:
+    """Write the operations as JSON lines. An indeterminate operation has no completion."""
+    # At equal times a return comes first, since the call may be the same client's next.
+    moments = [(one.call_time, True, one) for one in operations]
+    moments += [(one.return_time, False, one) for one in operations if one.status != "info"]
+    moments.sort(key=lambda moment: moment[:2])
+    encoder = json.Encoder()
+    with path.open("wb") as file:
+        for index, (_, is_call, one) in enumerate(moments):
+            event = Event(
+                index=index,
+                time=1000 * index,
+                type="invoke" if is_call else one.status,
+                process=one.process,
+                f=one.f,
+                key=one.key,
+                value=one.value if is_call or one.result is None else one.result,
+                error=UNSET if is_call or one.error is None else one.error,
+                version=UNSET if is_call or one.version is None else one.version,
+                actual=UNSET if is_call else one.actual,
+            )
+            file.write(encoder.encode(event) + b"\n")

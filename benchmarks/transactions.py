@@ -3,16 +3,14 @@
     python benchmarks/transactions.py [--transactions 1000000] [--clients 20] [--repeat 3] [--file FILE]
 
 The history is that of a serializable store, with one read skew in the middle. Prints a JSON object with the processor
-seconds and peak megabytes of each whole process. The first run ever also compiles. A FILE that exists is used as it is.
+seconds and peak megabytes of each whole process. A FILE that exists is used as it is.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import os
 import shutil
-import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -22,6 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import msgspec
+from timed_process import run_timed
 
 KEYS, APPENDS_PER_KEY = 5, 32
 Steps = Sequence[tuple[str, int, Any]]
@@ -46,7 +45,7 @@ def read_skew(process: int) -> Iterator[tuple[str, int, Steps]]:
     yield from (("invoke", process, [("r", 1, None)]), ("ok", process, [("r", 1, [1])]))
 
 
-def events(count: int, clients: int) -> Iterator[tuple[str, int, Steps]]:
+def events(count: int, clients: int, has_read_skew: bool) -> Iterator[tuple[str, int, Steps]]:
     """Yield type, process and steps. A transaction takes effect at its call or at its return."""
     random, store = Random(1), defaultdict[int, tuple[int, ...]](tuple)
     asked, running, left = requests(random), dict[int, Iterator[tuple[str, int, Any]]](), count
@@ -64,24 +63,32 @@ def events(count: int, clients: int) -> Iterator[tuple[str, int, Steps]]:
             steps, left = next(asked), left - 1
             running[process] = executed(steps) if random.random() < 0.5 else iter(list(executed(steps)))
             yield "invoke", process, steps
-            yield from read_skew(clients) if left == count // 2 else ()
+            yield from read_skew(clients) if has_read_skew and left == count // 2 else ()
 
 
-def write(path: Path, count: int, clients: int) -> None:
+def format_edn(value: object) -> str:
+    """Return an event or a part of it as EDN, with keywords for strings."""
+    if isinstance(value, dict):
+        return "{" + ", ".join(f":{name} {format_edn(field)}" for name, field in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + " ".join(map(format_edn, value)) + "]"
+    return "nil" if value is None else f":{value}" if isinstance(value, str) else str(value)
+
+
+def write(path: Path, count: int, clients: int, has_read_skew: bool = True) -> None:
+    """Write the history as JSON lines, or as EDN if the file's name ends in .edn."""
+    is_edn = path.suffix == ".edn"
     with path.open("wb") as file:
-        for index, (kind, process, steps) in enumerate(events(count, clients)):
+        for index, (kind, process, steps) in enumerate(events(count, clients, has_read_skew)):
             event = {"index": index, "time": 1000 * index, "type": kind, "process": process, "f": "txn", "value": steps}
-            file.write(msgspec.json.encode(event) + b"\n")
+            file.write((format_edn(event).encode() if is_edn else msgspec.json.encode(event)) + b"\n")
 
 
 def measured(command: Sequence[str]) -> dict[str, float]:
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        output = process.stdout.read()
-        _, status, used = os.wait4(process.pid, 0)
-    if os.waitstatus_to_exitcode(status) != 1 or "G-single" not in output:
-        sys.exit(f"{command[0]} did not find the anomaly: {output}")
-    return {"cpu_s": round(used.ru_utime + used.ru_stime, 2), "megabytes": used.ru_maxrss >> 10}
+    process = run_timed(command)
+    if process.exit_code != 1 or "G-single" not in process.stdout:
+        sys.exit(f"{command[0]} did not find the anomaly: {process.stdout}")
+    return {"cpu_s": process.cpu_s, "megabytes": process.peak_mb}
 
 
 def main() -> None:

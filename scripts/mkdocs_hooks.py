@@ -25,7 +25,7 @@ TOP_PAGES = {
     ROOT / "CHANGELOG.md": "changelog.md",
 }
 LINK_PATH = re.compile(r"(?<=\]\()[^\s:#)]+(?=[#)])")
-LANGUAGES = {".py": "python", ".go": "go", ".yml": "yaml", ".toml": "toml", ".sh": "sh", ".patch": "diff"}
+LANGUAGES = {".py": "python", ".yml": "yaml", ".toml": "toml", ".sh": "sh", ".patch": "diff"}
 
 
 def site_path(path: Path) -> str:

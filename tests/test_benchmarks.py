@@ -20,7 +20,7 @@ BENCHMARKS = ROOT / "benchmarks"
         "big_history.py --operations 2000 --cas",
         "campaign.py --runs 2",
         "campaign.py --runs 2 --engine hollow",
-        "checker.py memory",
+        "checker.py objects/set --repeat 1 --json",
         "checker_limits.py --operations 200 kv",
         "mutants.py --mutant R4 --seeds 3",
         "raft.py --rounds 1 --seconds 0.2 --clients 1",
