@@ -84,7 +84,8 @@ def list_cases(etcd_folder: Path | None, kv_folder: Path | None) -> Iterator[Cas
     yield Case("typical/list-append-100k-edn", "list-append", partial(write_list_append, 10**5, "edn"))
 
     for model in SEARCHED_OBJECTS:
-        yield Case(f"objects/{model}", model, generated(objects, model, range(3)))
+        seeds = (1, 2) if model == "queue" else (0, 1, 2)  # neither splitbrain nor Porcupine decides the other in 10 s
+        yield Case(f"objects/{model}", model, generated(objects, model, seeds))
     for clients in (10, 20, 30):
         yield Case(f"five/{clients}-clients", "cas-register", generated(five, clients), initial="0")
     for clients in (80, 128, 256):
@@ -100,7 +101,8 @@ def list_cases(etcd_folder: Path | None, kv_folder: Path | None) -> Iterator[Cas
     for clients in (10, 50):
         yield Case(f"unique/{clients}-clients", "cas-register", generated(unique, clients), initial="0")
     for option, limit in (("time-limit", "3"), ("memory-limit", "100000000")):
-        yield Case(f"memory/{option}", "counter", generated(exploding_counter), options=(f"--{option}", limit))
+        options = ("--engine", "search", f"--{option}", limit)  # otherwise a rule refutes it without a search
+        yield Case(f"memory/{option}", "counter", generated(exploding_counter), options=options)
 
 
 def generated(generate: Callable[..., Histories], *arguments: object) -> Callable[[Path], dict[Path, Verdicts]]:
