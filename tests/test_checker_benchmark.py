@@ -42,6 +42,25 @@ def test_a_command_is_killed_at_the_timeout(load):
     assert process.exit_code is None
 
 
+def test_a_process_that_outlives_the_command_is_counted_and_killed(load):
+    program = """
+import os, signal, time
+readable, writable = os.pipe()
+if pid := os.fork():
+    os.read(readable, 1)
+    print(pid)
+else:
+    while time.process_time() < 0.2:
+        pass
+    os.write(writable, b".")
+    signal.pause()
+"""
+    process = load("timed_process").run_timed(python_command(program))
+    assert process.exit_code == 0
+    assert process.cpu_s >= 0.2
+    assert not Path("/proc", process.stdout.strip()).exists()
+
+
 @pytest.mark.parametrize(
     ("exit_code", "output", "problem"),
     [
