@@ -45,21 +45,10 @@ def read_forms(lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT
 
     Maps become dicts; vectors and lists become lists. Raises HistoryError.
     """
-    reader = Reader(allow_wrapper=True, limits=limits)
-    number = 0
+    reader = FileReader(source, limits)
     for number, raw in enumerate(lines, 1):
-        try:
-            yield from reader.feed(raw.decode(), number)
-        except UnicodeDecodeError:
-            raise HistoryError(f"{source}:{number}: not UTF-8 text") from None
-        except EdnError as error:
-            raise HistoryError(f"{source}:{number}: malformed EDN: {error}") from None
-        if reader.form_length > limits.line_bytes:
-            raise HistoryError(f"{source}:{reader.form_line}: a form of more than {limits.line_bytes:,} characters")
-    try:
-        reader.end()
-    except EdnError as error:
-        raise HistoryError(f"{source}:{reader.form_line or number}: malformed EDN: the file {error}") from None
+        yield from reader.read_line(reader.decode(raw, number), number)
+    reader.end_file()
 
 
 def read_all(text: str) -> list[Any]:
@@ -90,9 +79,19 @@ class Reader:
         self._prefixes: list[tuple[int, str]] = []  # pending tags, discards and metadata, with their depths
         self._string_pieces: list[str] = []  # of a string that spans lines
 
-    def feed(self, piece: str, line: int) -> Iterator[tuple[int, Any]]:
-        """Yield (first line, form) of each form that ends in this text. Raises EdnError."""
-        stack, start = self._stack, 0
+    @property
+    def is_between_forms(self) -> bool:
+        """Whether a map at this point would be yielded as it is, and change nothing but `form_line`."""
+        is_undecided = self._may_open_wrapper or self._wrapper_may_be_form
+        is_in_form = len(self._stack) > self._base_depth or self._prefixes or self._string_pieces
+        return not (is_undecided or is_in_form or self._is_wrapper_closed)
+
+    def feed(self, piece: str, line: int, start: int = 0) -> Iterator[tuple[int, Any]]:
+        """Yield (first line, form) of each form that ends in this text. Raises EdnError.
+
+        The caller may stop after any form, and resume with the same text and a `start` between two forms.
+        """
+        stack = self._stack
         if self._string_pieces:
             end = re.match(STRING_END, piece)
             self._string_pieces.append(piece if end is None else end[0])
@@ -187,9 +186,9 @@ class Reader:
         if depth == self._base_depth == 2:
             self._base_depth, self._is_wrapper_closed = 1, True
         elif opened == "{":
-            self._add(_build_map(items))
+            self._add(build_map(items))
         else:
-            self._add(_build_set(items) if opened == "#{" else items)
+            self._add(build_set(items) if opened == "#{" else items)
 
     def _add(self, form: Any) -> None:  # noqa: ANN401 - any EDN value
         """Add a form to the innermost collection, after applying its pending prefixes, nearest first.
@@ -212,6 +211,37 @@ class Reader:
             if not isinstance(form, dict | list):
                 self._base_depth = 1
         self._stack[-1][1].append(form)
+
+
+class FileReader(Reader):
+    """A reader for a history file. Its methods raise HistoryError, which names the file and the line."""
+
+    def __init__(self, source: str, limits: FileLimits) -> None:
+        super().__init__(allow_wrapper=True, limits=limits)
+        self._source = source
+
+    def decode(self, raw: bytes, number: int) -> str:
+        """Return the text of a line."""
+        try:
+            return raw.decode()
+        except UnicodeDecodeError:
+            raise HistoryError(f"{self._source}:{number}: not UTF-8 text") from None
+
+    def read_line(self, text: str, number: int, start: int = 0) -> Iterator[tuple[int, Any]]:
+        """Like `feed`, but also limit the length of a form."""
+        try:
+            yield from self.feed(text, number, start)
+        except EdnError as error:
+            raise HistoryError(f"{self._source}:{number}: malformed EDN: {error}") from None
+        if self.form_length > (limit := self._limits.line_bytes):
+            raise HistoryError(f"{self._source}:{self.form_line}: a form of more than {limit:,} characters")
+
+    def end_file(self) -> None:
+        """Signal the end of the file, where no form may be open."""
+        try:
+            self.end()
+        except EdnError as error:
+            raise HistoryError(f"{self._source}:{self.form_line}: malformed EDN: the file {error}") from None
 
 
 def _parse_quoted(quoted: str) -> object:
@@ -244,7 +274,7 @@ def _qualify_key(namespace: str, key: object) -> object:
     return key if "/" in name else Word(f"{colon}{namespace}/{name}")
 
 
-def _build_map(items: list[Any]) -> dict[Any, Any]:
+def build_map(items: list[Any]) -> dict[Any, Any]:
     """Return a dict from alternating keys and values. Raises EdnError for a missing value or a duplicate key."""
     if len(items) % 2:
         raise EdnError("a map with a key that has no value")
@@ -266,7 +296,7 @@ def _make_hashable(form: object) -> object:
     return tuple(map(_make_hashable, form)) if isinstance(form, list) else freeze(form)
 
 
-def _build_set(items: list[Any]) -> Set:
+def build_set(items: list[Any]) -> Set:
     """Return a set of the items, made hashable. Raises EdnError for a duplicate element."""
     elements = Set(map(_make_hashable, items))
     if len(elements) < len(items):

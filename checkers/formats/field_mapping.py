@@ -100,7 +100,7 @@ class FieldMapper:
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
         self.are_operations: bool | None = None
         self.raw_values = False
-        """Whether the JSON decoder may leave values undecoded, for a `LazyJsonTable`."""
+        """Whether the parser may return values as `Raw` JSON, for a `LazyJsonTable`."""
 
     def to_events(self, record: Record, line: int) -> Sequence[Event]:
         """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.

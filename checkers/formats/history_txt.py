@@ -5,7 +5,7 @@ order of lines.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec import UNSET
 
@@ -18,44 +18,56 @@ from splitbrain.checkers.formats.jepsen_operation_lines import (
     format_excerpt,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 EXAMPLE_LINE = "0\\t:invoke\\t:read\\tnil"
 
 
-def parse_events(
-    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
-) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError.
+class HistoryTxtParser:
+    """Turns the lines of a history.txt into events. See `regular_lines.LineParser`."""
 
-    A last line that may be cut off is dropped if `truncated_tail` is "drop".
-    """
-    parser = OperationParser(source, limits)
-    record: OperationLines | None = None
-    has_newline = True
-    for number, raw in enumerate(lines, 1):
+    prefix = ""
+
+    def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
+        self._source, self._truncated_tail, self._limits = source, truncated_tail, limits
+        self._parser = OperationParser(source, limits)
+        self._record: OperationLines | None = None
+        self._has_newline = True
+
+    def feed(self, number: int, raw: bytes) -> Iterator[tuple[int, Event]]:
+        """Process a line. If it starts an operation, yield the event of the previous one."""
         try:
             text = raw.decode()
         except UnicodeDecodeError:
-            raise HistoryError(f"{source}:{number}: not UTF-8 text") from None
-        has_newline = text.endswith("\n")
+            raise HistoryError(f"{self._source}:{number}: not UTF-8 text") from None
+        self._has_newline = text.endswith("\n")
         text = text.rstrip("\r\n")
         if re.match(OPERATION, text):
-            if record:
-                yield record.first[0], _parse_operation(parser, record, source)
-            record = OperationLines(number, text)
-        elif record and not re.match(LOOKS_LIKE_OPERATION, text):
-            record.add(number, text, limits)
+            yield from self.flush()
+            self._record = OperationLines(number, text)
+        elif self._record and not re.match(LOOKS_LIKE_OPERATION, text):
+            self._record.add(number, text, self._limits)
         elif text.strip():
-            raise _not_an_operation_error(source, number, text)
-    if not record:
-        return
-    try:
-        yield record.first[0], _parse_operation(parser, record, source, is_truncated=not has_newline)
-    except TruncatedLineError:
-        if truncated_tail == "error":
-            raise
+            raise _not_an_operation_error(self._source, number, text)
+
+    def flush(self, *, is_truncated: bool = False) -> Iterator[tuple[int, Event]]:
+        """Yield the event of the current operation, if any, and clear it."""
+        record, self._record = self._record, None
+        if record:
+            yield record.first[0], _parse_operation(self._parser, record, self._source, is_truncated=is_truncated)
+
+    def adopt(self, events: list[Event], matches: Sequence[re.Match[str]]) -> list[Event] | None:
+        """Return the events unchanged, since the meaning of a line does not depend on other lines."""
+        return events
+
+    def end(self) -> Iterator[tuple[int, Event]]:
+        """Yield the last event. If its line may be cut off, it is dropped if `truncated_tail` is "drop"."""
+        try:
+            yield from self.flush(is_truncated=not self._has_newline)
+        except TruncatedLineError:
+            if self._truncated_tail == "error":
+                raise
 
 
 def _parse_operation(

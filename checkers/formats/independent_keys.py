@@ -13,12 +13,11 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.formats.batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.edn_parser import Pair
-from splitbrain.checkers.formats.jsonl import Batch
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 
 Keyed = Literal["auto", "yes", "no"]
-NumberedEvents = Iterator[tuple[int, Event]]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
 NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
 STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
@@ -100,11 +99,10 @@ def peek_sample(events: NumberedEvents) -> tuple[list[tuple[int, Event]], Number
 
 def require_unkeyed_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
     """Yield the batches unchanged. Raises HistoryError for an event whose value is certainly a [key value]."""
-    for numbers, events in batches:
-        if list in {type(event.value) for event in events if event.key is None}:
-            for _ in _require_unkeyed(zip(numbers, events, strict=True), source):
-                pass
-        yield numbers, events
+    for lines, events in batches:
+        for index in [index for index, e in enumerate(events) if e.type == "invoke" and isinstance(e.value, list)]:
+            _require_no_key(lines[index], events[index], source)
+        yield lines, events
 
 
 def _take_invocations(events: NumberedEvents, count: int) -> NumberedEvents:
@@ -119,15 +117,19 @@ def _take_invocations(events: NumberedEvents, count: int) -> NumberedEvents:
 def _require_unkeyed(events: Iterable[tuple[int, Event]], source: str) -> NumberedEvents:
     """Yield the events unchanged. Raises HistoryError for an event whose value is certainly a [key value]."""
     for line, event in events:
-        if (
-            isinstance(event.value, list)
-            and event.type == "invoke"
-            and _classify_invocation(event) is KeyEvidence.KEYED
-        ):
-            raise HistoryError(
-                f"{source}:{line}: {_describe_event(event)} seems to have a key, unlike those before; {KEYED_HINT}"
-            )
+        if event.type == "invoke" and isinstance(event.value, list):
+            _require_no_key(line, event, source)
         yield line, event
+
+
+def _require_no_key(line: int, call: Event, source: str) -> None:
+    """Raise HistoryError if the list that is the value of an invocation is certainly a [key value]."""
+    value = call.value
+    is_plain_pair = type(value) is list and len(value) == 2 and type(value[1]) is int  # as in most cas
+    if not is_plain_pair and _classify_invocation(call) is KeyEvidence.KEYED:
+        raise HistoryError(
+            f"{source}:{line}: {_describe_event(call)} seems to have a key, unlike those before; {KEYED_HINT}"
+        )
 
 
 def _extract_keys(events: NumberedEvents, source: str, is_forced: bool) -> NumberedEvents:
@@ -194,7 +196,9 @@ def _classify_invocation(event: Event) -> KeyEvidence:
 
 def is_transaction(value: object) -> bool:
     """Return whether the value can only be the steps of a transaction."""
-    return isinstance(value, list) and bool(value) and all(_is_step(step) and len(step) == 3 for step in value)
+    if not (isinstance(value, list) and value and isinstance(value[0], list)):  # avoids a generator for most values
+        return False
+    return all(_is_step(step) and len(step) == 3 for step in value)
 
 
 def _is_step(value: object) -> bool:

@@ -47,14 +47,23 @@ class ClientTracker:
 def parse_events(
     lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT_LIMITS, fields: FieldMapper | None = None
 ) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError.
-
-    Maps with nonstandard fields go through `fields`, which may turn one into no event or two.
-    """
-    clients, fields = ClientTracker(), fields or FieldMapper(source)
-    known_fields = set() if fields.overrides else set(STANDARD_FIELDS)  # maps with only these bypass `fields`
+    """Yield (line, event) pairs. Raises HistoryError. `regular_maps` does the same faster."""
+    converter = FormConverter(fields or FieldMapper(source))
     for line, form in edn_parser.read_forms(lines, source, limits):
-        where = f"{source}:{line}"
+        yield from converter.convert(form, line)
+
+
+class FormConverter:
+    """Converts the forms of one file to events. Maps that have only `known_fields` bypass the `FieldMapper`."""
+
+    def __init__(self, fields: FieldMapper) -> None:
+        self._fields, self._clients = fields, ClientTracker()
+        self.known_fields = set() if fields.overrides else set(STANDARD_FIELDS)
+
+    def convert(self, form: object, line: int) -> Iterator[tuple[int, Event]]:
+        """Yield (line, event) pairs: one, or as many as the `FieldMapper` finds. Raises HistoryError."""
+        fields, clients, known_fields = self._fields, self._clients, self.known_fields
+        where = f"{fields.source}:{line}"
         if isinstance(form, list) and 3 <= len(form) <= len(VECTOR_FIELDS):
             form = dict(zip(VECTOR_FIELDS, form, strict=False))
         if not isinstance(form, dict):
@@ -64,7 +73,7 @@ def parse_events(
             if fields.are_operations is None and event.process != NEMESIS:
                 fields.to_events(_to_record(form), line)  # tells the mapper that records are events
             yield line, event
-            continue
+            return
         for event in fields.to_events(_to_record(form), line):
             yield line, replace(event, process=clients.classify(event.process, event.type))
         if fields.are_operations is False and all(role == field_name for role, field_name in fields.names.items()):

@@ -14,7 +14,7 @@ reason of the failure is unknown.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ from splitbrain.checkers.formats.jepsen_operation_lines import (
     is_valid_utf8,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
@@ -54,22 +54,28 @@ class JsonLine(msgspec.Struct):
 
 
 class LogParser:
-    """Extracts the operations from a log that is fed to it line by line."""
+    """Extracts the operations from the lines of a log. See `regular_lines.LineParser`."""
 
-    def __init__(self, source: str, limits: FileLimits) -> None:
-        self._source, self._limits = source, limits
+    prefix = LOG_PREFIX
+
+    def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
+        self._source, self._truncated_tail, self._limits = source, truncated_tail, limits
         self._parser = OperationParser(source, limits)
         self._decode_json = msgspec.json.Decoder(JsonLine).decode
         self._record: OperationLines | None = None
         self._is_2015_format = False
         self._has_operation = self._has_second_test = False
+        self._is_empty = self._has_newline = True
 
-    def feed(self, number: int, text: str, has_newline: bool) -> Iterator[tuple[int, Event]]:
-        """Process a line. If it starts a new log entry, yield the event of the previous entry, if that was an
-        operation.
+    def feed(self, number: int, raw: bytes) -> Iterator[tuple[int, Event]]:
+        """Process a line. If it starts a log entry, yield the event of the previous entry, if that was an operation.
 
         Raises HistoryError for a malformed operation, or for one that belongs to a second test.
         """
+        self._has_newline = raw.endswith(b"\n")
+        if raw.isspace():
+            return
+        self._is_empty, text = False, raw.decode(errors="surrogateescape").rstrip("\r\n")
         prefix = re.match(LOG_PREFIX, text)
         entry = self._parse_json_line(text) if prefix is None and text.startswith("{") else None
         if prefix is None and entry is None:
@@ -82,7 +88,7 @@ class LogParser:
             assert prefix is not None, "the line has a log prefix or is JSON"
             logger, message = prefix[prefix.lastgroup or 0], text[prefix.end() :]
             self._is_2015_format = prefix.lastgroup == "of_2015"
-        if self._is_operation(number, logger, message, has_newline):
+        if self._is_operation(number, logger, message):
             first, *more = message.split("\n")
             if not is_valid_utf8(first):
                 raise HistoryError(f"{self._source}:{number}: not UTF-8 text")
@@ -111,11 +117,11 @@ class LogParser:
         if self._record is not None:
             self._record.add(number, text, self._limits)
 
-    def _is_operation(self, number: int, logger: str, message: str, has_newline: bool) -> bool:
+    def _is_operation(self, number: int, logger: str, message: str) -> bool:
         """Return whether the message is an operation.
 
-        Raises HistoryError if it belongs to a second test, or only looks like an operation (TruncatedLineError unless
-        `has_newline`).
+        Raises HistoryError if it belongs to a second test, or only looks like an operation. If such a line is cut
+        off, `truncated_tail` decides.
         """
         match = re.match(OPERATION, message)
         if match is not None and (logger in OPERATION_LOGGERS or match[2] == "\t"):
@@ -125,7 +131,9 @@ class LogParser:
         if re.search(EMBEDDED_OPERATION, message) or (
             logger in OPERATION_LOGGERS and re.match(LOOKS_LIKE_OPERATION, message)
         ):
-            if not has_newline:
+            if not self._has_newline:
+                if self._truncated_tail == "drop":
+                    return False
                 raise TruncatedLineError(
                     f"{self._source}:{number}: the last line is cut off; use --truncated-tail drop to ignore it"
                 )
@@ -140,41 +148,39 @@ class LogParser:
         if record is not None:
             event = self._parser.parse(record, is_truncated=is_truncated)
             self._has_operation = True
-            if event.type == "fail" and event.f == "cas":
-                event = replace(event, error=_normalize_cas_error(event.error or "", self._is_2015_format))
-            yield record.first[0], event
+            is_failed_cas = event.type == "fail" and event.f == "cas"
+            yield record.first[0], _normalize_cas_error(event, self._is_2015_format) if is_failed_cas else event
+
+    def adopt(self, events: list[Event], matches: Sequence[re.Match[str]]) -> list[Event] | None:
+        """Return the events with the errors of failed cas normalized, or None if `feed` must judge their lines."""
+        loggers = {match["of_2015"] or match["of_2016"] or match["of_unilog"] for match in matches if not match["tab"]}
+        if self._has_second_test or not loggers <= OPERATION_LOGGERS:
+            return None
+        self._has_operation = True
+        return [
+            _normalize_cas_error(event, bool(match["of_2015"])) if event.type == "fail" and event.f == "cas" else event
+            for event, match in zip(events, matches, strict=True)
+        ]
+
+    def end(self) -> Iterator[tuple[int, Event]]:
+        """Yield the last event. If its line may be cut off, it is dropped if `truncated_tail` is "drop".
+
+        Raises HistoryError if no line was an operation, unless the file is blank.
+        """
+        try:
+            yield from self.flush(is_truncated=not self._has_newline)
+        except TruncatedLineError:
+            if self._truncated_tail == "error":
+                raise
+        if not (self._has_operation or self._is_empty):
+            raise HistoryError(
+                f"{self._source}: a Jepsen log in which no line is an operation such as `{EXAMPLE_LINE}`"
+            )
 
 
-def _normalize_cas_error(error: str, is_2015_format: bool) -> str:
-    """Return the error of a failed cas, such that only a known mismatch counts as one."""
+def _normalize_cas_error(event: Event, is_2015_format: bool) -> Event:
+    """Return a failed cas with an error such that only a known mismatch counts as one."""
+    error = event.error or ""
     if is_2015_format:
-        return error or MISMATCH
-    return IGNORED if error in ("", MISMATCH) else error
-
-
-def parse_events(
-    lines: Iterable[bytes], source: str, truncated_tail: TruncatedTail, limits: FileLimits = DEFAULT_LIMITS
-) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError, also if no line is an operation.
-
-    A blank file is no error. A last line that may be cut off is dropped if `truncated_tail` is "drop".
-    """
-    log = LogParser(source, limits)
-    has_events, is_empty, has_newline = False, True, True
-    try:
-        for number, raw in enumerate(lines, 1):
-            has_newline = raw.endswith(b"\n")
-            text = raw.decode(errors="surrogateescape").rstrip("\r\n")
-            if not raw.isspace():
-                is_empty = False
-                for pair in log.feed(number, text, has_newline):
-                    has_events = True
-                    yield pair
-        for pair in log.flush(is_truncated=not has_newline):
-            has_events = True
-            yield pair
-    except TruncatedLineError:
-        if truncated_tail == "error":
-            raise
-    if not (has_events or is_empty):
-        raise HistoryError(f"{source}: a Jepsen log in which no line is an operation such as `{EXAMPLE_LINE}`")
+        return replace(event, error=error or MISMATCH)
+    return replace(event, error=IGNORED if error in ("", MISMATCH) else error)

@@ -14,7 +14,7 @@ from splitbrain.checkers.formats.edn_atoms import EdnError, Word
 from splitbrain.checkers.formats.edn_parser import Reader
 from splitbrain.checkers.formats.jepsen_edn import ClientTracker, keyword_name
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
+from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 
 OperationFields = tuple[str, Any, str | None]  # f, value and error
 OPERATION = r"(?s)(\d+|:[^\s:]\S*)(\t| +):(invoke|ok|fail|info)(?:\t| +)(\S.*)"
@@ -78,15 +78,7 @@ class OperationParser:
             raise TruncatedLineError(
                 f"{where}: the last line may be cut off; add a newline, or use --truncated-tail drop"
             )
-        if may_have_error and error is None and isinstance(value, Word) and value.text.startswith(":"):
-            value, error = None, keyword_name(value)  # Jepsen versions without an error column put the error there
-        return Event(
-            type=kind,  # type: ignore[arg-type]
-            process=process,
-            f=f,
-            value=value,
-            error=UNSET if error is None else error.removeprefix(":"),
-        )
+        return build_event(process, kind, f, value, error)
 
     def next_unused_line(self) -> tuple[int, str] | None:
         """Return the next continuation line of the last operation that was not part of its value, or None."""
@@ -136,6 +128,19 @@ class OperationParser:
             text = f"\n{following}"
             if not is_valid_utf8(text):
                 raise EdnError("its value is not UTF-8 text")
+
+
+def build_event(process: Process, kind: str, f: str, value: object, error: str | None) -> Event:
+    """Return the event of a client, given the fields of its line."""
+    if error is None and kind in ("fail", "info") and isinstance(value, Word) and value.text.startswith(":"):
+        value, error = None, keyword_name(value)  # Jepsen versions without an error column put the error there
+    return Event(
+        type=kind,  # type: ignore[arg-type]
+        process=process,
+        f=f,
+        value=value,
+        error=UNSET if error is None else error.removeprefix(":"),
+    )
 
 
 def is_valid_utf8(text: str) -> bool:

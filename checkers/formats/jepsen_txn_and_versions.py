@@ -8,7 +8,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.independent_keys import NumberedEvents, is_transaction
+from splitbrain.checkers.formats.batches import NumberedEvents
+from splitbrain.checkers.formats.independent_keys import is_transaction
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 
 Unpack = Callable[[NumberedEvents], NumberedEvents]

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from splitbrain.checkers.formats.batches import Batch
 from splitbrain.checkers.formats.field_mapping import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
 from splitbrain.checkers.formats.multiline_json import decode_object
 from splitbrain.checkers.formats.open_file import count_lines, open_binary
@@ -18,7 +19,6 @@ from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, 
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
 
 TruncatedTail = Literal["error", "drop"]
-Batch = tuple[Sequence[int], Sequence[Event]]
 
 
 class Line(Event, frozen=True, kw_only=True, gc=False):

@@ -53,7 +53,7 @@ class LineReader(io.BufferedReader):
 
     def _check_line_lengths(self, block: bytes) -> None:
         """Raise if any line of the block exceeds the line limit or the memory budget."""
-        for number, line in enumerate(block.splitlines(keepends=True)):
+        for number, line in enumerate(io.BytesIO(block)):
             self._check_line_length(len(line), number)
 
     @property

@@ -3,9 +3,9 @@
 Each format has its own module that turns lines into events.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, compress
 from pathlib import Path
 from typing import Literal
 
@@ -21,10 +21,11 @@ from splitbrain.checkers.formats import (
     multiline_json,
     unmapped_fields,
 )
+from splitbrain.checkers.formats.batches import Batch, NumberedEvents, flatten, merge_small, singly
 from splitbrain.checkers.formats.detect import Format, detect_format
 from splitbrain.checkers.formats.field_mapping import FieldMapper
-from splitbrain.checkers.formats.independent_keys import Keyed, NumberedEvents
-from splitbrain.checkers.formats.open_file import open_binary, resolve_history_path
+from splitbrain.checkers.formats.independent_keys import Keyed
+from splitbrain.checkers.formats.open_file import LineReader, open_binary, resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
@@ -132,14 +133,8 @@ def load(
         recording.replies_have_arguments = form in JEPSEN_FORMATS
         if conventions.failed_cas == "auto":
             conventions = replace(conventions, failed_cas=FAILED_CAS_BY_FORMAT[form])
-        tail = conventions.truncated_tail
-        if form == "jsonl":
-            batches = jsonl.parse_batches(chain([b"".join(consumed)], file.read_blocks()), fields, tail, limits)
-            keyed = _add_batches(recording, batches, conventions, fields)
-        else:
-            keyed = _add_events(
-                recording, _parse_events(form, chain(consumed, file), fields, tail, limits), conventions
-            )
+        batches = _parse(form, consumed, file, fields, conventions.truncated_tail, limits)
+        keyed = _add_batches(recording, batches, form, conventions, fields)
     fields.require_complete(len(recording))
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, "time" if fields.are_operations else conventions.order)
@@ -153,51 +148,67 @@ def load(
 
 
 def _add_batches(
-    recording: Recording, batches: Iterator[jsonl.Batch], conventions: Conventions, fields: FieldMapper
+    recording: Recording, batches: Iterator[Batch], form: Format, conventions: Conventions, fields: FieldMapper
 ) -> bool:
-    """Like `_add_events`, but much faster if the events need no translation.
+    """Translate and record the events. Return whether their values were [key value] pairs.
 
-    For a long list-append history, it gives the recording a `LazyJsonTable` and sets `fields.raw_values`.
+    For a long list-append history, it gives the recording a table of texts and sets `fields.raw_values`.
     """
-    source, keyed = recording.source, conventions.keyed
-    is_plain = _is_native(conventions) and keyed != "yes"
-    if is_plain and keyed == "auto":
-        peeked: list[jsonl.Batch] = []
-        sample, _ = independent_keys.peek_sample(_flatten_batches(_tee_batches(batches, peeked)))
-        batches = chain(peeked, batches)
-        is_plain = not jepsen_txn_and_versions.choose_unpacker(sample, source) and not independent_keys.is_keyed(
-            sample, source
-        )
-        if (
-            is_plain
-            and len(sample) > independent_keys.SAMPLE_INVOCATIONS
-            and has_appends(event.value for _, event in sample)
-        ):
-            from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
-
-            recording.table, fields.raw_values, keyed = LazyJsonTable(source, recording.table.limits), True, "no"
-    if not is_plain:
-        return _add_events(recording, _flatten_batches(batches), conventions)
-    for numbers, events in batches if keyed == "no" else independent_keys.require_unkeyed_batches(batches, source):
-        recording.add(numbers, events)
-    return False
+    source, keyed, is_split = recording.source, conventions.keyed, False
+    if keyed != "no" and not (form == "jsonl" and _is_native(conventions)):
+        batches = map(_drop_nemesis, batches)
+    peeked: list[Batch] = []
+    sample, _ = independent_keys.peek_sample(flatten(_tee_batches(batches, peeked)))
+    batches = chain(peeked, batches)
+    if keyed == "yes" or (
+        keyed == "auto"
+        and (jepsen_txn_and_versions.choose_unpacker(sample, source) or independent_keys.is_keyed(sample, source))
+    ):
+        is_split, events = _unpack_values(flatten(batches), source, keyed)
+        batches = merge_small(singly(events))
+    elif keyed == "auto":
+        batches = independent_keys.require_unkeyed_batches(batches, source)
+        if conventions.nil_read == "value" and _is_long_list_append(sample):
+            _store_values_as_text(recording, form, fields)
+    for lines, batch in batches:
+        recording.add(lines, batch if _is_native(conventions) else _apply_conventions(batch, conventions))
+    return is_split
 
 
-def _tee_batches(batches: Iterator[jsonl.Batch], peeked: list[jsonl.Batch]) -> Iterator[jsonl.Batch]:
+def _drop_nemesis(batch: Batch) -> Batch:
+    """Return the batch without the events of the nemesis."""
+    lines, events = batch
+    is_client = [event.process != NEMESIS for event in events]
+    return batch if all(is_client) else ([*compress(lines, is_client)], [*compress(events, is_client)])
+
+
+def _store_values_as_text(recording: Recording, form: Format, fields: FieldMapper) -> None:
+    """Let the parser leave transactions undecoded, if the format allows that, and give the recording a table for it."""
+    if form == "jsonl":
+        from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
+
+        recording.table, fields.raw_values = LazyJsonTable(recording.source, recording.table.limits), True
+    elif form in JEPSEN_FORMATS:
+        from splitbrain.checkers.formats.edn_transactions import LazyEdnTable
+
+        recording.table, fields.raw_values = LazyEdnTable(recording.source, recording.table.limits), True
+
+
+def _is_long_list_append(sample: Sequence[tuple[int, Event]]) -> bool:
+    """Return whether a history that begins with `sample` should keep its values as text."""
+    return len(sample) > independent_keys.SAMPLE_INVOCATIONS and has_appends(event.value for _, event in sample)
+
+
+def _tee_batches(batches: Iterator[Batch], peeked: list[Batch]) -> Iterator[Batch]:
     """Yield the batches, and append each to `peeked` so that it can be read again."""
     for batch in batches:
         peeked.append(batch)
         yield batch
 
 
-def _flatten_batches(batches: Iterable[jsonl.Batch]) -> NumberedEvents:
-    """Iterate over the (line, event) pairs of all batches."""
-    return (pair for numbers, events in batches for pair in zip(numbers, events, strict=True))
-
-
-def _add_events(recording: Recording, events: NumberedEvents, conventions: Conventions) -> bool:
-    """Translate and record the events. Return whether their values were [key value] pairs."""
-    source, keyed, is_split = recording.source, conventions.keyed, False
+def _unpack_values(events: NumberedEvents, source: str, keyed: Keyed) -> tuple[bool, NumberedEvents]:
+    """Return whether values were [key value] pairs, and the events with keys, versions and transactions taken apart."""
+    is_split = False
     sample, events = independent_keys.peek_sample(events)
     unpack = jepsen_txn_and_versions.choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
@@ -205,12 +216,7 @@ def _add_events(recording: Recording, events: NumberedEvents, conventions: Conve
     if is_split:
         sample, events = independent_keys.peek_sample(events)
         unpack = jepsen_txn_and_versions.choose_unpacker(sample, source)
-    if unpack is not None:
-        events = unpack(pair for pair in events if pair[1].process != NEMESIS)
-    recording.extend(
-        events if _is_native(conventions) else _apply_conventions(events, conventions.failed_cas, conventions.nil_read)
-    )
-    return is_split
+    return is_split, events if unpack is None else unpack(pair for pair in events if pair[1].process != NEMESIS)
 
 
 def _is_native(conventions: Conventions) -> bool:
@@ -236,39 +242,57 @@ def _order_events(recording: Recording, form: Format, keyed: bool, order: Order)
     )
 
 
-def _parse_events(
-    form: Format, lines: Iterable[bytes], fields: FieldMapper, tail: jsonl.TruncatedTail, limits: FileLimits
-) -> NumberedEvents:
-    """Yield the events of any format but `jsonl`. The parsers for CSV and Jepsen's formats are imported on demand."""
+def _parse(
+    form: Format,
+    consumed: list[bytes],
+    file: LineReader,
+    fields: FieldMapper,
+    tail: jsonl.TruncatedTail,
+    limits: FileLimits,
+) -> Iterator[Batch]:
+    """Return the events of a file whose first lines are `consumed`. Most parsers are imported on demand."""
+    lines, blocks = chain(consumed, file), chain([b"".join(consumed)], file.read_blocks())
+    if form == "jsonl":
+        return jsonl.parse_batches(blocks, fields, tail, limits)
     if form == "json":
-        return multiline_json.parse_events(lines, fields, limits)
+        return merge_small(singly(multiline_json.parse_events(lines, fields, limits)))
     if form == "csv":
         from splitbrain.checkers.formats import csv_rows
 
-        return csv_rows.parse_events(lines, fields, limits)
-    from splitbrain.checkers.formats import history_txt, jepsen_edn, jepsen_log
+        return merge_small(singly(csv_rows.parse_events(lines, fields, limits)))
+    from splitbrain.checkers.formats import edn_values, history_txt, jepsen_edn, jepsen_log, regular_lines, regular_maps
 
+    allows_fast_path = limits.nesting >= edn_values.MAX_DEPTH
     if form == "edn":
-        return jepsen_edn.parse_events(lines, fields.source, limits, fields)
-    parse = history_txt.parse_events if form == "history-txt" else jepsen_log.parse_events
-    return parse(lines, fields.source, tail, limits)
+        if allows_fast_path and not fields.overrides:
+            return merge_small(regular_maps.parse_batches(blocks, fields, limits))
+        return merge_small(singly(jepsen_edn.parse_events(lines, fields.source, limits, fields)))
+    parser_class = history_txt.HistoryTxtParser if form == "history-txt" else jepsen_log.LogParser
+    parser = parser_class(fields.source, tail, limits)
+    if allows_fast_path:
+        return merge_small(regular_lines.parse_batches(blocks, parser, fields))
+    return merge_small(singly(regular_lines.parse_each_line(lines, parser)))
 
 
-def _apply_conventions(
-    events: Iterable[tuple[int, Event]], failed_cas: FailedCas, nil_read: NilRead
-) -> Iterator[tuple[int, Event]]:
-    """Yield the events with failed cas and nil reads translated to the native format."""
-    for line, event in events:
-        if event.type == "fail" and event.f == "cas" and failed_cas == "observe":
-            event = replace(event, error="mismatch")
-        elif event.f == "cas" and failed_cas == "ignore" and _is_refusal(event):
-            event = replace(event, type="fail", error="ignored", actual=UNSET)
-        elif event.type == "ok" and nil_read == "unknown":
-            if event.f == "read" and event.value is None:
-                event = replace(event, type="info")
-            elif event.f == "txn" and isinstance(event.value, list):
-                event = replace(event, value=[strip_null_read(step) for step in event.value])
-        yield line, event
+def _apply_conventions(events: Sequence[Event], conventions: Conventions) -> list[Event]:
+    """Return the events with failed cas and nil reads translated to the native format."""
+    failed_cas, nil_read = conventions.failed_cas, conventions.nil_read
+    names = ("cas",) if nil_read == "value" else ("cas", "read", "txn")
+    return [_translate(e, failed_cas, nil_read) if e.f in names and e.type != "invoke" else e for e in events]
+
+
+def _translate(event: Event, failed_cas: FailedCas, nil_read: NilRead) -> Event:
+    """Return a completion as it would be written in the native format."""
+    if event.type == "fail" and event.f == "cas" and failed_cas == "observe":
+        return replace(event, error="mismatch")
+    if event.f == "cas" and failed_cas == "ignore" and _is_refusal(event):
+        return replace(event, type="fail", error="ignored", actual=UNSET)
+    if event.type == "ok" and nil_read == "unknown":
+        if event.f == "read" and event.value is None:
+            return replace(event, type="info")
+        if event.f == "txn" and isinstance(event.value, list):
+            return replace(event, value=[strip_null_read(step) for step in event.value])
+    return event
 
 
 def _is_refusal(event: Event) -> bool:

@@ -49,12 +49,16 @@ class LazyJsonTable(ValueTable):
         self.freeze_value(value)  # rejects NaN
         return json.dumps(value).encode()
 
+    def text_of(self, code: Code) -> bytearray:
+        """Return the JSON of a value whose code has the tag RAW_JSON."""
+        number = code >> KIND_BITS
+        return self.text[self.starts[number] : self.starts[number + 1]]
+
     def value(self, code: Code) -> object:
         """Decode a value. Raises HistoryError for problems that only decoding reveals."""
         if code & KIND != RAW_JSON:
             return super().value(code)
-        number = code >> KIND_BITS
-        text = self.text[self.starts[number] : self.starts[number + 1]]
+        text = self.text_of(code)
         try:
             return self.freeze_value(json.loads(text.decode()))
         except (ValueError, NotAValueError, RecursionError) as error:
