@@ -146,6 +146,9 @@ class Terminal:
         In a pipe each row is one line, unless `piped_width` sets a width to wrap at. `colours` maps a cell's text to
         its style.
         """
+        escaped_rows = [[_escape_cell(cell) for cell in row] for row in rows]
+        if piped_width is None and not _has_styles(sys.stdout) and _print_plain_table(titles, escaped_rows):
+            return
         from rich.cells import cell_len
         from rich.table import Table
         from rich.text import Text
@@ -153,7 +156,6 @@ class Terminal:
         table = Table(box=None, pad_edge=False, header_style="bold")
         for title in titles:
             table.add_column(title, overflow="fold", no_wrap=title in whole)
-        escaped_rows = [[_escape_cell(cell) for cell in row] for row in rows]
         for row in escaped_rows:
             table.add_row(*(Text("\n".join(cell), style=(colours or {}).get("\n".join(cell), "")) for cell in row))
         widths = [
@@ -211,6 +213,19 @@ class Terminal:
             finally:
                 ended.set()
                 follower.join()
+
+
+def _print_plain_table(titles: Sequence[str], rows: Sequence[Sequence[list[str]]]) -> bool:
+    """Print a table as rich would in a pipe, and return True, if each cell is one line of ASCII.
+
+    rich needs a millisecond for each row, which is a large part of the time that it takes to check a short history.
+    """
+    if not all(len(cell) == 1 and cell[0].isascii() for row in rows for cell in row):
+        return False
+    lines = [titles, *([cell[0] for cell in row] for row in rows)]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    print("\n".join((" " * _COLUMN_GAP).join(map(str.ljust, line, widths)) for line in lines))
+    return True
 
 
 def _escape_cell(cell: Cell) -> list[str]:

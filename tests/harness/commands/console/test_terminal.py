@@ -73,6 +73,14 @@ def test_a_table_in_a_pipe_has_a_line_a_row_and_everything_in_it(capsys: pytest.
     assert all(cell.strip() in printed for cell in row)
 
 
+@pytest.mark.parametrize("rows", [[], [["a long cell", "", "x y"], ["b", "1", ""]]])
+def test_a_plain_table_looks_like_that_of_rich(rows: list[list[str]], capsys: pytest.CaptureFixture[str]) -> None:
+    Terminal().table(["a", "run", "why"], rows, piped_width=100)
+    of_rich = capsys.readouterr().out
+    Terminal().table(["a", "run", "why"], rows)
+    assert capsys.readouterr().out == of_rich
+
+
 def on_a_terminal(command: list[str], columns: int, directory: Path) -> str:
     """What the command writes to a terminal of that width."""
     ours, its = pty.openpty()
