@@ -10,6 +10,8 @@ from functools import lru_cache
 
 import msgspec
 
+from splitbrain.checkers.history.hashable_values import Word
+
 ESCAPE = r"(?s)\\(u[0-9a-fA-F]{4}|[0-7]{1,3}|.)"
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\"}
 CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r", "backspace": "\b", "formfeed": "\f"}
@@ -29,15 +31,6 @@ MAX_OCTAL = 0o377
 
 class EdnError(ValueError):
     """Malformed EDN. The message is one line, without the file and line number."""
-
-
-class Word(msgspec.Struct, frozen=True):
-    """A keyword, symbol, character, regular expression or tagged atom, as spelled. It never equals a string."""
-
-    text: str
-
-    def __repr__(self) -> str:
-        return self.text
 
 
 class Float(float):

@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from splitbrain.checkers.formats.edn_atoms import EdnError, Word, parse_atom, parse_character, parse_string
+from splitbrain.checkers.formats.edn_atoms import EdnError, parse_atom, parse_character, parse_string
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
-from splitbrain.checkers.history.hashable_values import Map, freeze
+from splitbrain.checkers.history.hashable_values import Map, Word, freeze
 from splitbrain.checkers.history.operation import HistoryError
 
 DELIMITERS = r'\s,;"\[\](){}\\^'

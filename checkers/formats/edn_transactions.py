@@ -8,31 +8,39 @@ import re
 from array import array
 from collections.abc import Sequence
 from itertools import compress
+from operator import not_
 from typing import Any
 
-from msgspec import UNSET, Raw
+import msgspec
+from msgspec import Raw
 
-from splitbrain.checkers.formats.edn_atoms import Word
-from splitbrain.checkers.formats.edn_values import INTEGER, parse_values
+from splitbrain.checkers.formats.edn_atoms import MAX_DIGITS
+from splitbrain.checkers.formats.edn_values import INTEGER, SOME, parse_values
 from splitbrain.checkers.history.columnar.lazy_json import RAW_JSON, LazyJsonTable
-from splitbrain.checkers.history.columnar.value_table import KIND, NONE_CODE, Code, ValueTable
+from splitbrain.checkers.history.columnar.value_table import KIND, NONE_CODE, Code
 from splitbrain.checkers.history.file_limits import FileLimits
+from splitbrain.checkers.history.hashable_values import Word
 
 KEYWORD = r":[A-Za-z0-9_-]++"
 ELEMENT = rf'(?:{INTEGER}|{KEYWORD}|"[A-Za-z0-9_-]*+")'
-ELEMENTS = rf"(?:{ELEMENT}(?: {ELEMENT})*)?"
-STEP = rf"\[:(?:r|append) {ELEMENT} (?:nil|{ELEMENT}|\[{ELEMENTS}\]|\({ELEMENTS}\))\]"
-TRANSACTION = rf"\[{STEP}(?: {STEP})*\]"
-NOT_JSON = Raw(b"{}")  # stands for a value that is stored as an object; it makes `json_scan` give up
+ELEMENTS = rf"(?:{ELEMENT}(?: {ELEMENT}){SOME})?"
+NATURALS = rf"[0-9 ]{{0,{MAX_DIGITS}}}+"  # much faster than ELEMENTS, but leaves 01 for the JSON decoder to reject
+STEP = rf"\[:(?:r|append) {ELEMENT} (?:nil|\[{NATURALS}\]|{ELEMENT}|\[{ELEMENTS}\]|\({ELEMENTS}\))\]"
+TRANSACTION = rf"\[(?:(?>{STEP}) ?){SOME}\]"
+TRANSACTION_DEPTH = 3
+NO_JSON_FORM = b"{}"  # stands for a value that is stored as an object; it makes `json_scan` give up
 
 
 def parse_values_lazily(texts: Sequence[str]) -> list[Any]:
     """Like `parse_values`, but return the transactions that are written as Clojure prints them as `Raw` JSON."""
     is_regular = [*map(bool, map(re.compile(TRANSACTION).fullmatch, texts))]
-    edn = "\n".join(compress(texts, is_regular))
-    edn = edn.replace(" nil", " null").replace(" ", ",").replace("(", "[").replace(")", "]")
-    transactions = map(Raw, '"'.join(re.split(f"({KEYWORD})", edn)).encode().split(b"\n"))
-    others = iter(parse_values([text for text, regular in zip(texts, is_regular, strict=True) if not regular]))
+    edn = f"[{' '.join(compress(texts, is_regular))}]"
+    text = edn.replace(" nil", " null").replace(" ", ",").replace("(", "[").replace(")", "]")
+    try:
+        transactions = iter(msgspec.json.decode('"'.join(re.split(f"({KEYWORD})", text)), type=list[Raw]))
+    except msgspec.DecodeError:
+        return parse_values(texts)
+    others = iter(parse_values([*compress(texts, map(not_, is_regular))]))
     return [next(transactions if regular else others) for regular in is_regular]
 
 
@@ -41,25 +49,22 @@ class LazyEdnTable(LazyJsonTable):
 
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(source, limits)
-        self._object_codes: dict[Code, Code] = {}  # from the code of a NOT_JSON to the code of its value
-        super().codes([Raw(b"null")])  # `json_scan` takes NONE_CODE for the number of a text
+        self._object_codes: dict[Code, Code] = {}  # from the code of a NO_JSON_FORM to the code of its value
+        super().codes([None])  # `json_scan` takes NONE_CODE for the number of a text
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
-        if set(map(type, values)) == {Raw}:
-            return super().codes(values)
-        return array("q", [self._add(value) for value in values])
+        """Like `LazyJsonTable.codes`, but nil keeps NONE_CODE, by which a recording recognizes a missing argument."""
+        codes = super().codes(values)
+        for index in [index for index, value in enumerate(values) if type(value) is not Raw]:
+            if values[index] is None:
+                codes[index] = NONE_CODE
+            elif codes[index] & KIND == RAW_JSON and self.text_of(codes[index]) == NO_JSON_FORM:
+                self._object_codes[codes[index]] = self.code(values[index])
+        return codes
 
-    def _add(self, value: object) -> Code:
-        """Return the code of a value, which has a text unless it is nil or unset. Raises NotAValueError."""
-        if value is None:
-            return NONE_CODE
-        if value is UNSET or type(value) is Raw:
-            return self.code(value)
-        if _has_json_form(value, depth=min(3, self.limits.nesting)):
-            return self.code(Raw(json.dumps(value, default=str).encode()))
-        code = self.code(NOT_JSON)
-        self._object_codes[code] = ValueTable.code(self, value)
-        return code
+    def _encode(self, value: object) -> bytes:
+        has_json_form = _has_json_form(value, min(TRANSACTION_DEPTH, self.limits.nesting))
+        return json.dumps(value, default=str).encode() if has_json_form else NO_JSON_FORM
 
     def value(self, code: Code) -> object:
         code = self._object_codes.get(code, code)

@@ -13,13 +13,21 @@ from splitbrain.checkers.formats import edn_parser
 from splitbrain.checkers.formats.edn_atoms import MAX_DIGITS, EdnError, Float, parse_atom
 
 MAX_DEPTH = 4  # as in [key [[:r 1 [2 3]]]]
+SOME = "{0,2000}"  # in place of *, since `re` needs hundreds of bytes for each repetition of a group
 INTEGER = r"-?(?:0|[1-9][0-9]{0,18})"
 NAME = r"[A-Za-z0-9_*+!?/.-]++"
-STRING = r'"[^"\\\x00-\x1f]*+(?:\\["\\nrtbf][^"\\\x00-\x1f]*+)*"'  # means the same in EDN and in JSON
 ATOM = r"[A-Za-z0-9_*+!?/.:-]++"
-# Any bracket may close any other here. Comments, characters and #<objects> are excluded, since they can hide brackets.
-COLLECTION = rf'[\[({{](?:[^\[\](){{}}";\\<\x00-\x1f]++|{STRING}|' * MAX_DEPTH + "(?!)" + r")*[\])}]" * MAX_DEPTH
-VALUE = rf"(?:{ATOM}|\#?{COLLECTION}|{STRING})"
+STRING = rf'(?>"[^"\\\x00-\x1f]*+(?:\\["\\nrtbf][^"\\\x00-\x1f]*+){SOME}")'  # means the same in EDN and in JSON
+ATOMS = r'[^\[\](){}";\\<\x00-\x1f]++'  # without comments, characters and #<objects>, since they can hide brackets
+
+
+def _collection_pattern(depth: int) -> str:
+    """Return the pattern of a collection that is nested at most this deeply. Any bracket may close any other."""
+    nested = f"|{_collection_pattern(depth - 1)}" if depth > 1 else ""
+    return rf"(?>[\[({{](?:{ATOMS}|{STRING}{nested}){SOME}[\])}}])"
+
+
+VALUE = rf"(?:{ATOM}|\#?{_collection_pattern(MAX_DEPTH)}|{STRING})"
 PLACEHOLDER = "\0"
 BRACKETS_IN_JSON = (
     ("}", "]}"),

@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.history.columnar.events import TYPES
 from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
+from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
 from splitbrain.checkers.history.timestamps import parse_timestamp
 

@@ -10,10 +10,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats import edn_parser
-from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.hashable_values import freeze
+from splitbrain.checkers.history.hashable_values import Word, freeze
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process
 
 TYPES = get_args(EventType)

@@ -10,10 +10,11 @@ from typing import Any
 
 from msgspec import UNSET
 
-from splitbrain.checkers.formats.edn_atoms import EdnError, Word
+from splitbrain.checkers.formats.edn_atoms import EdnError
 from splitbrain.checkers.formats.edn_parser import Reader
 from splitbrain.checkers.formats.jepsen_edn import ClientTracker, keyword_name
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 
 OperationFields = tuple[str, Any, str | None]  # f, value and error

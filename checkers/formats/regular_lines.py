@@ -6,7 +6,6 @@ reports all errors. So does the last of several regular lines, since the lines a
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
 from io import BytesIO
 from itertools import groupby
 from operator import methodcaller
@@ -20,6 +19,7 @@ from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.formats.jepsen_operation_lines import build_event
 from splitbrain.checkers.history.operation import Event
 
+CHUNK_BYTES = 1 << 15
 SEPARATOR = r"(?(tab)\t| ++)"
 OPERATION = (
     rf"(?P<process>[0-9]{{1,18}})(?:(?P<tab>\t)| ++):(?P<kind>invoke|ok|(?P<may_have_error>fail|info)){SEPARATOR}"
@@ -56,10 +56,11 @@ def parse_each_line(lines: Iterable[bytes], parser: LineParser) -> NumberedEvent
 
 def parse_batches(blocks: Iterable[bytes], parser: LineParser, fields: FieldMapper) -> Iterator[Batch]:
     """Yield the same events as `parse_each_line`, given blocks of whole lines. Raises HistoryError."""
-    first = 1  # the number of the block's first line
-    for block in blocks:
-        lines, end = BytesIO(block).readlines(), 0
-        for is_regular, group in groupby(_match_lines(block, len(lines), parser.prefix), key=bool):
+    pattern = re.compile(f"(?>{parser.prefix}){OPERATION}")  # atomic, so that the prefix ends where it would by itself
+    first = 1  # the number of `lines[0]`
+    for lines in _split_into_lines(blocks):
+        end = 0
+        for is_regular, group in groupby(_match_lines(lines, pattern), key=bool):
             matches = list(group)
             start, end = end, end + len(matches)
             if is_regular and (events := _convert_lines(matches[:-1], parser, fields)):  # type: ignore[arg-type]
@@ -72,19 +73,20 @@ def parse_batches(blocks: Iterable[bytes], parser: LineParser, fields: FieldMapp
     yield from singly(parser.end())
 
 
-@cache
-def _compile_line(prefix: str) -> re.Pattern[str]:
-    """Return the pattern of a regular line. The prefix is atomic, so that it ends where it would by itself."""
-    return re.compile(f"(?>{prefix}){OPERATION}")
+def _split_into_lines(blocks: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """Yield the lines in lists that are short enough for their matches to take little memory."""
+    for block in map(BytesIO, blocks):
+        while lines := block.readlines(CHUNK_BYTES):
+            yield lines
 
 
-def _match_lines(block: bytes, count: int, prefix: str) -> Iterable[re.Match[str] | None]:
-    """Return the match of each of the block's `count` lines, or None for a line that is not regular."""
-    pattern = _compile_line(prefix)
+def _match_lines(lines: list[bytes], pattern: re.Pattern[str]) -> list[re.Match[str] | None]:
+    """Return the match of each line, or None for a line that is not regular."""
     try:
-        return map(pattern.fullmatch, block.decode().split("\n")[:count])
+        texts = b"".join(lines).decode().split("\n")[: len(lines)]
     except UnicodeDecodeError:  # a log may quote any bytes in lines that are not operations
-        return (pattern.fullmatch(line.decode()) if line.isascii() else None for line in block.split(b"\n")[:count])
+        texts = [line.decode().removesuffix("\n") if line.isascii() else "" for line in lines]
+    return [*map(pattern.fullmatch, texts)]
 
 
 def _convert_lines(matches: Sequence[re.Match[str]], parser: LineParser, fields: FieldMapper) -> list[Event] | None:

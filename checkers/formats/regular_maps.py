@@ -9,19 +9,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from io import BytesIO
 from itertools import accumulate, islice, takewhile
-from operator import attrgetter
 
 from msgspec import UNSET
 
 from splitbrain.checkers.formats.batches import MIN_BATCH_SIZE, Batch, singly
-from splitbrain.checkers.formats.edn_atoms import EdnError, Word
+from splitbrain.checkers.formats.edn_atoms import EdnError
 from splitbrain.checkers.formats.edn_parser import FileReader
 from splitbrain.checkers.formats.edn_transactions import parse_values_lazily
 from splitbrain.checkers.formats.edn_values import INTEGER, NAME, VALUE, parse_values
 from splitbrain.checkers.formats.field_mapping import FieldMapper
 from splitbrain.checkers.formats.jepsen_edn import FormConverter
 from splitbrain.checkers.history.file_limits import FileLimits
-from splitbrain.checkers.history.hashable_values import freeze
+from splitbrain.checkers.history.hashable_values import Word, freeze
 from splitbrain.checkers.history.operation import MISSING, Event
 
 FIELD_PATTERNS = {
@@ -66,24 +65,28 @@ class _BlockParser:
         self.reader, self._converter, self._fields = FileReader(fields.source, limits), FormConverter(fields), fields
         self._line = 1
         self._is_malformed = False
+        self._learned: set[object] = set()
         self._other_fields: tuple[str, ...] = ()
 
     def parse(self, block: bytes) -> Iterator[Batch]:
         """Yield the events of the forms that end in this block."""
         try:
             text = block.decode()
-        except UnicodeDecodeError:
-            for number, raw in enumerate(BytesIO(block), self._line):
-                for line, form in self.reader.read_line(self.reader.decode(raw, number), number):
-                    yield from singly(self._converter.convert(form, line))
-            raise AssertionError("one of the lines is not UTF-8") from None
+        except UnicodeDecodeError:  # line by line, so that the first error in the file is reported
+            for raw in BytesIO(block):
+                yield from self._parse_text(self.reader.decode(raw, self._line))
+        else:
+            yield from self._parse_text(text)
+
+    def _parse_text(self, text: str) -> Iterator[Batch]:
+        """Yield the events of the forms that end in these whole lines."""
         position = line_start = line_end = 0
         while position < len(text):
             if matches := self._match_maps(text, position):
                 try:
                     batch = self._convert_maps(matches)
                 except EdnError:
-                    self._is_malformed = True
+                    self._is_malformed = True  # the general parser will come to that value, and report it
                 else:
                     position = matches[-1].end()
                     yield batch
@@ -92,25 +95,29 @@ class _BlockParser:
                 line_start, line_end = text.rfind("\n", 0, position) + 1, text.find("\n", position) + 1 or len(text)
                 line_text = text[line_start:line_end]
             if found := next(self.reader.read_line(line_text, self._line, position - line_start), None):
-                position = line_start + self.reader.form_end
-                yield from singly(self._converter.convert(found[1], found[0]))
-                self._learn_fields(found[1])
+                (line, form), position = found, line_start + self.reader.form_end
+                yield from singly(self._converter.convert(form, line))
+                self._learn_fields(form)
             else:
                 position, self._line = line_end, self._line + 1
 
     def _learn_fields(self, form: object) -> None:
         """Admit a map's fields to the fast path. The pattern has only fields that occur, to be quick to compile."""
-        if isinstance(form, dict):
-            known = {field.text for field in self._converter.known_fields.intersection(form) if type(field) is Word}
-            names = {name for name in known - FIELD_PATTERNS.keys() if re.fullmatch(f":{NAME}", name)}
-            self._other_fields = (*self._other_fields, *sorted(names.difference(self._other_fields)))[:MAX_OTHER_FIELDS]
+        if not isinstance(form, dict) or self._learned.issuperset(form):
+            return
+        for field in form:
+            if field in self._converter.known_fields and field not in self._learned:
+                self._learned.add(field)
+                is_keyword = type(field) is Word and re.fullmatch(f":{NAME}", field.text)
+                if is_keyword and field.text not in FIELD_PATTERNS and len(self._other_fields) < MAX_OTHER_FIELDS:
+                    self._other_fields += (field.text,)
 
     def _match_maps(self, text: str, position: int) -> list[re.Match[str]]:
         """Return the consecutive regular maps at this position, or none if the general parser must go on."""
         if self._is_malformed or self._fields.are_operations is not False or not self.reader.is_between_forms:
             return []
         matches = _compile_map(self._other_fields).finditer(text, position)
-        return list(takewhile(attrgetter("lastindex"), islice(matches, MIN_BATCH_SIZE)))
+        return list(takewhile(re.Match.group, islice(matches, MIN_BATCH_SIZE)))
 
     def _convert_maps(self, matches: Sequence[re.Match[str]]) -> Batch:
         """Return the events of regular maps, and count their lines. Raises EdnError, and then changes nothing."""

@@ -47,6 +47,15 @@ class Boolean(msgspec.Struct, frozen=True, eq=False):
         return "true" if self.value else "false"
 
 
+class Word(msgspec.Struct, frozen=True):
+    """A keyword, symbol, character, regular expression or tagged atom of EDN, as spelled. It equals no string."""
+
+    text: str
+
+    def __repr__(self) -> str:
+        return self.text
+
+
 class Map(Mapping[object, object]):
     """A hashable map. It equals a dict with the same entries."""
 
@@ -111,6 +120,7 @@ TRUE, FALSE = Boolean(True), Boolean(False)
 ONLY_TUPLES = {tuple}
 PLAIN = frozenset({int, str, NoneType, Boolean, Unseen, msgspec.UnsetType})
 """Types whose values equal no value of another type in a history, so that they need no `exact_key`."""
+PLAIN_OR_WORD = PLAIN | {Word}
 
 
 class NotAValueError(TypeError):
@@ -123,7 +133,7 @@ def freeze(value: object) -> object:
     Raises NotAValueError for a value that has no hash or does not equal itself (NaN).
     """
     cls = type(value)
-    if cls is int or cls is str or value is None:
+    if cls is int or cls is str or value is None or cls is Word:
         return value
     if cls is bool:
         return TRUE if value else FALSE
@@ -145,6 +155,22 @@ def freeze(value: object) -> object:
     if value != value:
         raise NotAValueError("does not equal itself, so that no reply can be compared with it; use null for NaN")
     return value
+
+
+def freeze_plain_lists(items: list[object], depth: int) -> tuple[object, ...] | None:
+    """Freeze lists of plain values and words that are at most `depth` deep, or return None for any other list.
+
+    The result is its own `exact_key`, so this takes one pass over a transaction where the general way takes three.
+    """
+    frozen: list[object] = []
+    for item in items:
+        if type(item) in PLAIN_OR_WORD:
+            frozen.append(item)
+        elif type(item) is list and depth > 1 and (inner := freeze_plain_lists(item, depth - 1)) is not None:
+            frozen.append(inner)
+        else:
+            return None
+    return tuple(frozen)
 
 
 def thaw(value: object) -> object:
@@ -188,7 +214,7 @@ def exact_key(value: object) -> object:
     It looks into tuples, sets, maps, and the fields of dataclasses, structs and attrs classes.
     """
     cls = type(value)
-    if cls in PLAIN:
+    if cls in PLAIN_OR_WORD:
         return value
     if isinstance(value, tuple):
         parts = tuple(value) if _is_all_plain(value) else tuple([exact_key(item) for item in value])
@@ -227,4 +253,4 @@ def _is_all_plain(items: Collection[object]) -> bool:
     types = set(map(type, items))
     if types == ONLY_TUPLES:
         types = set(map(type, chain.from_iterable(items)))  # type: ignore[arg-type]
-    return types <= PLAIN
+    return types <= PLAIN_OR_WORD

@@ -13,7 +13,7 @@ from itertools import count
 from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import NUMPY_MIN_SIZE, group_by_key
+from splitbrain.checkers.history.columnar.bulk_array_helpers import group_by_key
 from splitbrain.checkers.history.columnar.columns import (
     Columns,
     LazyOperations,
@@ -27,6 +27,7 @@ from splitbrain.checkers.history.operation import NEVER, Event, Operation
 from splitbrain.checkers.history.rank_intervals import rank_operations
 from splitbrain.checkers.history.validate_operation import validate_operation
 
+MIN_LAZY_OPERATIONS = 100  # for fewer, building every operation is cheaper than gathering columns
 _call_rank = attrgetter("call_rank")
 
 
@@ -138,7 +139,7 @@ class KeySplit:
         """Return the history of one key. Pass `lazily` if only a few of its operations will be accessed."""
         indexes, events = self.places(number, number + 1), self._events.between(number, number + 1)
         operations = select_operations(self.whole.operations, indexes)
-        if not lazily or len(indexes) < NUMPY_MIN_SIZE:
+        if not lazily or len(indexes) < MIN_LAZY_OPERATIONS:
             operations = materialize_if_short(operations)
         return History(operations, self.whole.source, self.whole.columns.at(operations, indexes, events))
 

@@ -6,11 +6,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import formats
-from splitbrain.checkers.formats.edn_atoms import EdnError, Float, Word
+from splitbrain.checkers.formats.edn_atoms import EdnError, Float
 from splitbrain.checkers.formats.edn_parser import read_all
 from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
+from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.multi_register import register_names

@@ -8,7 +8,7 @@ represented by the event numbers of its invocation and its completion, from whic
 from array import array
 from collections.abc import Iterable, Sequence
 from copy import copy
-from itertools import islice
+from itertools import count, islice, repeat
 from operator import le, lt
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
@@ -33,7 +33,7 @@ NO_VERSION: Final = -1 << 63
 BATCH_SIZE = 4096  # events
 BYTES_PER_NAME = 160
 MAX_REPR_LENGTH = 100  # characters of a value in a message
-CLOCK_CHECK_MASK = (1 << 16) - 1  # pairing reads the clock once every 65,536 events
+EVENTS_PER_CLOCK_CHECK = 1 << 16
 MAX_UNREPORTED_SKEW_NS = 1_000_000  # times that run backwards by more than this are reported
 PROCESS_TYPES, INDEX_TYPES, INTEGER_TYPES = frozenset({int, str}), frozenset({int, NoneType}), {int}
 VERSION_TYPES, ERROR_TYPES = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
@@ -351,34 +351,32 @@ class Recording:
 
     def _pair_events(self) -> Pairs:
         """Match each client invocation with the next completion of its process. Raises HistoryError on a mismatch."""
-        calls, ends, events = array("i"), array("i"), array("q")
+        calls, ends, events = array("i"), array("i", [MISSING]) * len(self), array("q")
         nemesis = self.processes.get(NEMESIS, MISSING)
-        pending_of = [MISSING] * len(self.processes)
-        append_call, append_end, append_event = calls.append, ends.append, events.append
-        code, key, count = self.code, self.key, 0
-        for number, (process, event_code) in enumerate(zip(self.process, code, strict=True)):
-            if not number & CLOCK_CHECK_MASK:
-                self._check_time_limit(number)
-            if process == nemesis:
-                continue
-            operation = pending_of[process]
-            if not event_code & TYPE:
-                if operation >= 0:
-                    self._raise_still_pending(number, calls[operation])
-                pending_of[process] = count
-                append_call(number)
-                append_end(MISSING)
-                append_event(count)
-                count += 1
-                continue
-            if operation < 0 or code[calls[operation]] >> TYPE_BITS != event_code >> TYPE_BITS:
-                self._raise_unmatched(number, operation, calls)
-            if key is not None and key[number] != key[calls[operation]]:
-                self._raise_unmatched(number, operation, calls)
-            pending_of[process] = MISSING
-            ends[operation] = number
-            if event_code & TYPE != INFO:
-                append_event(~operation)
+        # For each process: its open operation, and the name (as the code of an `info`) and key of that operation.
+        pending_of, name_of, key_of = ([MISSING] * len(self.processes) for _ in range(3))
+        rows, operations = zip(count(), self.process, self.code, self.key or repeat(0)), 0
+        for first in range(0, len(self), EVENTS_PER_CLOCK_CHECK):
+            self._check_time_limit(first)
+            for number, process, code, key in islice(rows, EVENTS_PER_CLOCK_CHECK):
+                if process == nemesis:
+                    continue
+                operation = pending_of[process]
+                if not code & TYPE:
+                    if operation >= 0:
+                        self._raise_still_pending(number, calls[operation])
+                    pending_of[process], name_of[process], key_of[process] = operations, code | INFO, key
+                    calls.append(number)
+                    events.append(operations)
+                    operations += 1
+                    continue
+                if operation < 0 or name_of[process] != code | INFO or key_of[process] != key:
+                    self._raise_unmatched(number, operation, calls)
+                pending_of[process] = MISSING
+                ends[operation] = number
+                if code != name_of[process]:
+                    events.append(~operation)
+        del ends[operations:]
         return Pairs(calls, ends, events)
 
     def _check_time_limit(self, number: int) -> None:

@@ -6,12 +6,25 @@ values are interned in a table.
 
 from array import array
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from types import NoneType
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
-from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key, freeze
+from splitbrain.checkers.history.file_limits import (
+    DEFAULT_LIMITS,
+    MAX_SAFE_DEPTH,
+    FileLimits,
+    raise_recursion_limit,
+    too_deep_message,
+)
+from splitbrain.checkers.history.hashable_values import (
+    PLAIN_OR_WORD,
+    NotAValueError,
+    exact_key,
+    freeze,
+    freeze_plain_lists,
+)
 
 Code = int
 KIND_BITS, KIND = 2, 3
@@ -20,7 +33,7 @@ NONE_CODE: Code = 0  # the code of None
 UNSET_CODE: Code = 1 << KIND_BITS  # the code of UNSET
 MAX_INLINE_INTEGER = 1 << 61
 SIMPLE = frozenset({int, str, NoneType})
-INTEGER_OR_NONE = frozenset({int, NoneType})
+STRING_OR_NONE = frozenset({str, NoneType})
 BYTES_PER_INTERNED_VALUE = 160  # an estimate, including the dictionary entry
 
 
@@ -28,20 +41,29 @@ class ValueTable:
     """The values of one history. Equal simple values have equal codes; a pair gets a new code each time."""
 
     def __init__(self, limits: FileLimits = DEFAULT_LIMITS) -> None:
-        self.limits = limits
+        self.limits, self._safe_depth = limits, min(limits.nesting, MAX_SAFE_DEPTH)
         self.pairs = array("q")
         self.interned: list[object] = [None, UNSET]
         self._numbers: dict[object, int] = {None: 0, UNSET: 1}
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Return the codes of the values. Raises NotAValueError."""
-        if INTEGER_OR_NONE.issuperset(map(type, values)):
-            codes = [NONE_CODE if value is None else value << KIND_BITS | INTEGER for value in values]  # type: ignore[operator]
-            try:
-                return array("q", codes)
-            except OverflowError:
-                pass  # a number larger than a machine word
-        return array("q", [UNSET_CODE if value is UNSET else self.code(value) for value in values])
+        if STRING_OR_NONE.issuperset(map(type, values)):
+            return self._intern_all(values)
+        code = self.code
+        return array(
+            "q",
+            [
+                value << KIND_BITS | INTEGER
+                if type(value) is int and -MAX_INLINE_INTEGER <= value < MAX_INLINE_INTEGER
+                else NONE_CODE
+                if value is None
+                else UNSET_CODE
+                if value is UNSET
+                else code(value)
+                for value in values
+            ],
+        )
 
     def code(self, value: object) -> Code:
         """Return the code of a value, adding it to the table if necessary. Raises NotAValueError."""
@@ -54,7 +76,9 @@ class ValueTable:
                 self.pairs.append(self.code(value[0]))  # type: ignore[index]
                 self.pairs.append(self.code(value[1]))  # type: ignore[index]
                 return number << KIND_BITS | PAIR
-        elif cls in PLAIN:
+            if type(value) is list and (plain := freeze_plain_lists(value, self._safe_depth)) is not None:
+                return self._intern(plain, plain)
+        elif cls in PLAIN_OR_WORD:
             return self._intern(value, value)
         frozen = self.freeze_value(value)
         return self._intern(exact_key(frozen), frozen)
@@ -80,6 +104,13 @@ class ValueTable:
         if number == len(self.interned):
             self.interned.append(value)
         return number << KIND_BITS
+
+    def _intern_all(self, values: Sequence[object]) -> "array[Code]":
+        """Like `_intern` for many values that are their own keys, but without a function call per value."""
+        numbers = self._numbers
+        codes = [numbers.setdefault(value, len(numbers)) << KIND_BITS for value in values]
+        self.interned += reversed([*islice(reversed(numbers), len(numbers) - len(self.interned))])
+        return array("q", codes)
 
     def value(self, code: Code) -> object:
         """Return the frozen value of a code."""

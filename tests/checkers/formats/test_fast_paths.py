@@ -19,6 +19,7 @@ from splitbrain.checkers.formats.jepsen_log import LogParser
 from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.hashable_values import freeze
 
 seeded = settings(derandomize=True, max_examples=200, deadline=None)
 seeds = st.integers(0, 1 << 32)
@@ -54,7 +55,9 @@ def value(random, depth=0):
 
 def transaction(random):
     def element():
-        return pick(random, str(random.randrange(9)), ":x", '"x"', '":x"', ":nil", '"nil"', value(random), rate=0.2)
+        return pick(
+            random, str(random.randrange(9)), ":x", '"x"', '":x"', ":nil", '"nil"', "010", " 1", value(random), rate=0.2
+        )
 
     def read():
         opening, closing = random.choice(["[]", "()"])
@@ -63,7 +66,7 @@ def transaction(random):
         )
 
     steps = (random.choice([f"[:append {element()} {element()}]", f"[:r {element()} {read()}]"]) for _ in range(2))
-    return f"[{' '.join(steps)}]"
+    return f"[{pick(random, ' ', '', ', ', rate=0.1).join(steps)}{pick(random, '', ' ')}]"
 
 
 def operation_map(random):
@@ -262,8 +265,9 @@ def test_long_list_append_history_takes_the_fast_path(name, tmp_path, monkeypatc
     feed = edn_parser.Reader.feed
     monkeypatch.setattr(edn_parser.Reader, "feed", lambda *arguments: fed.append(1) or feed(*arguments))
     fast = formats.read(path)
-    assert len(fed) < 20
+    assert len(fed) < len(lines) / 50
     assert isinstance(fast.operations.recording.table, LazyEdnTable)
+    assert b'[[":append",":x",2999],[":r",1,[2,3]]]{}{}' in fast.operations.recording.table.text  # for `json_scan`
     general = formats.read(path, limits=FileLimits(nesting=edn_values.MAX_DEPTH - 1))
     assert list(fast) == list(general)
-    assert [typed(op.result) for op in fast] == [typed(edn_parser.freeze(*edn_parser.read_all(v))) for v in values]
+    assert [typed(op.result) for op in fast] == [typed(freeze(*edn_parser.read_all(v))) for v in values]

@@ -8,8 +8,7 @@ import pytest
 
 from splitbrain.checkers import HistoryError, Verdict, check, formats, models
 from splitbrain.checkers.formats import independent_keys, jepsen_edn
-from splitbrain.checkers.formats.edn_atoms import Word
-from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Map
+from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Map, Word
 
 Keys = set[object]
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import Event, History, ModelError, Operation, models
-from splitbrain.checkers.formats.edn_atoms import Float, Number, Word
+from splitbrain.checkers.formats.edn_atoms import Float, Number
+from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.history.operation import EventType
 from support.check_command import run
 
