@@ -100,8 +100,10 @@ def peek_sample(events: NumberedEvents) -> tuple[list[tuple[int, Event]], Number
 def require_unkeyed_batches(batches: Iterable[Batch], source: str) -> Iterator[Batch]:
     """Yield the batches unchanged. Raises HistoryError for an event whose value is certainly a [key value]."""
     for lines, events in batches:
-        for index in [index for index, e in enumerate(events) if e.type == "invoke" and isinstance(e.value, list)]:
-            _require_no_key(lines[index], events[index], source)
+        if not {list, Pair}.isdisjoint([type(event.value) for event in events if event.key is None]):
+            for line, event in zip(lines, events, strict=True):
+                if event.type == "invoke" and isinstance(event.value, list):
+                    _require_no_key(line, event, source)
         yield lines, events
 
 
