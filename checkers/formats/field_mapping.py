@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.edn_atoms import Word
 from splitbrain.checkers.history.columnar.events import TYPES
 from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
+from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Process, Status
 from splitbrain.checkers.history.timestamps import parse_timestamp
 
@@ -100,7 +100,7 @@ class FieldMapper:
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
         self.are_operations: bool | None = None
         self.raw_values = False
-        """Whether the JSON decoder may leave values undecoded, for a `LazyJsonTable`."""
+        """Whether the parser may return values as `Raw` JSON, for a `LazyJsonTable`."""
 
     def to_events(self, record: Record, line: int) -> Sequence[Event]:
         """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.

@@ -27,8 +27,7 @@ from splitbrain.checkers.history.operation import NEVER, Event, Operation
 from splitbrain.checkers.history.rank_intervals import rank_operations
 from splitbrain.checkers.history.validate_operation import validate_operation
 
-MIN_LAZY_OPERATIONS = 100  # of one key
-
+MIN_LAZY_OPERATIONS = 100  # for fewer, building every operation is cheaper than gathering columns
 _call_rank = attrgetter("call_rank")
 
 
