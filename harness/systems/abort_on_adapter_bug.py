@@ -33,6 +33,8 @@ class _Streak:
 
     def add(self, error: BaseException | None) -> int:
         """Record the outcome of a call. Return the length of the streak, or 0 once it is broken."""
+        if None in self._kinds:
+            return 0
         self._kinds.add(next((kind for kind in PROGRAMMING_ERRORS if isinstance(error, kind)), None))
         self._count += 1
         return self._count if len(self._kinds) == 1 and None not in self._kinds else 0

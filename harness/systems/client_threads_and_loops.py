@@ -17,11 +17,14 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from functools import cached_property
 from inspect import isawaitable
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
+from splitbrain.harness.systems.thread_handoff import Inbox, Reply, ThreadQueue, WakeQueue
+
 T = TypeVar("T")
+_Call = tuple[Callable[[], object], Future[Any] | Reply]
 
 _MIN_BLOCKING_S = 0.001
 """A coroutine step shorter than this never counts as blocking. A send or a receive takes much less."""
@@ -39,33 +42,38 @@ _MIN_BLOCKING_CALLS = 3
 class ClientThread:
     """A thread that makes the calls of one client, since some libraries tie their objects to a thread."""
 
-    def __init__(self) -> None:
-        self._calls: SimpleQueue[tuple[Callable[[], object], Future[Any]] | None] = SimpleQueue()
+    def __init__(self, wake_queue: WakeQueue | None = None) -> None:
+        self._calls: ThreadQueue[_Call | None] = ThreadQueue(wake_queue or WakeQueue())
         self._is_running = False
 
     def submit(self, call: Callable[[], object]) -> Future[Any]:
-        """Queue the call, and return a future for its result."""
+        """Queue the call, and return a future for its result. The call is made even if nobody waits for it any more."""
+        future: Future[Any] = Future()
+        future.set_running_or_notify_cancel()
+        self.start(call, future)
+        return future
+
+    def start(self, call: Callable[[], object], reply: Future[Any] | Reply) -> None:
+        """Queue the call, which sets the reply. It is skipped if the reply is cancelled before its turn."""
         if not self._is_running:
             self._is_running = True
             threading.Thread(target=self._run, name="client", daemon=True).start()
-        future: Future[Any] = Future()
-        self._calls.put((call, future))
-        return future
+        self._calls.put((call, reply))
 
     def end(self) -> None:
         """Stop the thread once all queued calls have finished."""
         self._calls.put(None)
 
     def _run(self) -> None:
-        """Run queued calls in order until `end`, storing each result or exception in its future."""
+        """Run queued calls in order until `end`, storing each result or exception in its reply."""
         while (task := self._calls.get()) is not None:
-            call, future = task
-            if not future.set_running_or_notify_cancel():
+            call, reply = task
+            if reply.cancelled():
                 continue
             try:
-                future.set_result(call())
+                reply.set_result(call())
             except BaseException as error:  # noqa: BLE001 - handed to the caller
-                future.set_exception(_to_ordinary_exception(error))
+                reply.set_exception(_to_ordinary_exception(error))
 
 
 async def in_client_thread(call: Callable[[], T], deadline_s: float) -> T:
@@ -83,22 +91,27 @@ class ClientLoop:
     """An event loop in its own thread, started on first use."""
 
     def __init__(self) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._inbox: Inbox | None = None
         self._has_ended = False
+
+    @property
+    def inbox(self) -> Inbox:
+        """The inbox of the loop, which this starts if necessary."""
+        if self._inbox is None:
+            self._inbox = Inbox(asyncio.new_event_loop(), WakeQueue())
+            threading.Thread(target=self._run, args=(self._inbox.loop,), name="clients", daemon=True).start()
+        return self._inbox
 
     def submit(self, call: Callable[[], Awaitable[Any]]) -> Future[Any]:
         """Run the coroutine that `call` returns on this loop, and return a future for its result."""
-        if self._loop is None:
-            self._loop = asyncio.new_event_loop()
-            threading.Thread(target=self._run, args=(self._loop,), name="clients", daemon=True).start()
-        return asyncio.run_coroutine_threadsafe(_await_safely(call), self._loop)
+        return asyncio.run_coroutine_threadsafe(_await_safely(call), self.inbox.loop)
 
     def end(self) -> None:
         """Stop the loop, abandoning its remaining tasks."""
         self._has_ended = True
-        if self._loop is not None:
+        if self._inbox is not None:
             with suppress(RuntimeError):  # it is closed already
-                self._loop.call_soon_threadsafe(self._loop.stop)
+                self._inbox.loop.call_soon_threadsafe(self._inbox.loop.stop)
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
         """Run the event loop until `end`, restarting it after any exception, and then close it."""
@@ -127,14 +140,31 @@ def _to_ordinary_exception(error: BaseException) -> Exception:
 
 
 class TimedCoroutine:
-    """Awaits a coroutine and measures its longest step between two suspensions, during which it blocks its loop."""
+    """Runs a coroutine and measures its longest step between two suspensions, during which it blocks its loop."""
 
-    def __init__(self, call: Callable[[], Awaitable[Any]]) -> None:
+    def __init__(self, call: Callable[[], Awaitable[Any]], reply: Reply) -> None:
         self._call = call
+        self._reply = reply
+        self._task: asyncio.Task[None] | None = None
         self._began_s: float | None = None
         self._step_began_s: float | None = None
         self._longest_s = 0.0
         self._took_s = 0.0
+
+    def start(self) -> None:
+        """Run the coroutine in a task of its own, which sets the reply. Must be called on the client's loop."""
+        self._task = asyncio.get_running_loop().create_task(self._run())
+
+    def cancel(self) -> None:
+        """Cancel the task. Must be called on the client's loop."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        try:
+            self._reply.set_result(await self)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - handed to the caller
+            self._reply.set_exception(error)
 
     def __await__(self) -> Generator[Any, Any, Any]:
         coroutine = _await_safely(self._call)
@@ -179,8 +209,15 @@ class ClientLoops:
         self._stuck: set[str] = set()
         self._closing: set[Future[Any]] = set()
         self._must_share = False
+        self.wake_queue = WakeQueue()
+        """Wakes the threads of all clients, and then the loop that waits for their replies."""
         self.are_apart = False
         """Whether each client has a loop of its own."""
+
+    @cached_property
+    def caller_inbox(self) -> Inbox:
+        """The inbox of the loop that calls the clients. They all share it, so that their replies arrive in batches."""
+        return Inbox(asyncio.get_running_loop(), self.wake_queue)
 
     def loop_for_new_client(self) -> ClientLoop:
         """Return a new event loop if clients are kept apart, and otherwise the shared one."""

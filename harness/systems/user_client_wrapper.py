@@ -9,6 +9,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
+from functools import partial
 from inspect import isawaitable, iscoroutine, iscoroutinefunction
 from typing import Any
 
@@ -20,6 +21,7 @@ from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.abort_on_adapter_bug import NO_CLIENT, EarlyErrorDetector
 from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.systems.client_threads_and_loops import ClientLoops, ClientThread, TimedCoroutine
+from splitbrain.harness.systems.thread_handoff import Reply, ReplyTimer
 
 
 class UnrecordableResult(Indefinite):
@@ -46,8 +48,9 @@ class UserClient:
         self.timeout_s = timeout_s
         self._definite = definite
         self._loops, self._first_calls = loops or ClientLoops(), first_calls or EarlyErrorDetector()
-        self._thread, self._loop = ClientThread(), self._loops.loop_for_new_client()
+        self._thread, self._loop = ClientThread(self._loops.wake_queue), self._loops.loop_for_new_client()
         self._is_apart = self._loops.are_apart
+        self._timer = ReplyTimer()
         self._client: object = None
 
     @property
@@ -105,12 +108,14 @@ class UserClient:
             return await cas_objects.execute_with_cas(self._call, operation, *arguments)
         if method is None:
             raise UsageError(f"{type(self._client).__name__} has no method `{operation}`, which this workload calls")
+        inbox = self._loops.caller_inbox
+        call, deadline_s = partial(method, *arguments), inbox.loop.time() + self.timeout_s
         try:
-            async with asyncio.timeout(self.timeout_s):
-                if iscoroutinefunction(method):
-                    return await self._await(operation, lambda: method(*arguments))
-                result = await asyncio.wrap_future(self._thread.submit(lambda: method(*arguments)))
-                return await self._await(operation, lambda: result) if isawaitable(result) else result
+            if iscoroutinefunction(method):
+                return await self._await(operation, call, deadline_s)
+            self._thread.start(call, reply := Reply(inbox))
+            result = await self._timer.wait(reply, deadline_s)
+            return await self._await(operation, lambda: result, deadline_s) if isawaitable(result) else result
         except asyncio.CancelledError as error:
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 raise
@@ -123,16 +128,20 @@ class UserClient:
             self._loops.record_error(error)
             raise Indefinite(_describe_error(error)) from error
 
-    async def _await(self, operation: str, call: Callable[[], Awaitable[object]]) -> object:
-        """Return the result of a coroutine, which runs on the client's loop, and record whether it blocked the loop."""
-        steps, timed_out = TimedCoroutine(call), False
+    async def _await(self, operation: str, call: Callable[[], Awaitable[object]], deadline_s: float) -> object:
+        """Return the result of a coroutine, which runs on the client's loop, and record whether it blocked the loop.
+
+        The coroutine is cancelled if it times out, or if the caller is cancelled.
+        """
+        reply, inbox = Reply(self._loops.caller_inbox), self._loop.inbox
+        coroutine = TimedCoroutine(call, reply)
+        inbox.post_soon(coroutine.start)
         try:
-            return await asyncio.wrap_future(self._loop.submit(lambda: steps))
-        except asyncio.CancelledError:
-            timed_out = True
-            raise
+            return await self._timer.wait(reply, deadline_s)
         finally:
-            self._loops.record_call(operation, steps, timed_out)
+            if timed_out := reply.cancelled():
+                inbox.post(coroutine.cancel)
+            self._loops.record_call(operation, coroutine, timed_out)
 
     def close(self) -> None:
         """Call the user's `close` if there is one, release the event loop, and reset the client for reopening."""
@@ -146,7 +155,7 @@ class UserClient:
         """Forget the user's object, and prepare a new thread and event loop for the next one."""
         self._thread.end()
         self._client = None
-        self._thread, self._loop = ClientThread(), self._loops.loop_for_new_client()
+        self._thread, self._loop = ClientThread(self._loops.wake_queue), self._loops.loop_for_new_client()
         self._is_apart = self._loops.are_apart
 
 

@@ -191,6 +191,109 @@ def test_a_client_may_be_made_by_a_coroutine():
     assert asyncio.run(called(UserClient(connect, LONG_S), "read", 3)) == 3
 
 
+# -- many calls at once ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("operation", ["read", "write", "write_later"])
+def test_each_of_many_concurrent_calls_gets_its_own_result(operation):
+    async def call_repeatedly(client, key):
+        for value in range(50):
+            arguments = [(key, value)] if operation == "read" else [key, value]
+            assert await client.call(operation, *arguments) == (key, value)
+        client.close()
+
+    async def main():
+        loops = ClientLoops()
+        await asyncio.gather(*(call_repeatedly(UserClient(Register, LONG_S, (), loops), key) for key in range(10)))
+        await loops.finish(LONG_S)
+
+    asyncio.run(main())
+
+
+def test_blocking_calls_run_at_the_same_time():
+    meeting = threading.Barrier(5)
+
+    class Meeting:
+        def meet(self):
+            return meeting.wait(LONG_S)
+
+    async def main():
+        loops = ClientLoops()
+        clients = [UserClient(Meeting, LONG_S, (), loops) for _ in range(5)]
+        for _ in range(3):
+            assert sorted(await asyncio.gather(*(client.call("meet") for client in clients))) == list(range(5))
+        await loops.finish(LONG_S)
+
+    asyncio.run(main())
+
+
+def test_a_thread_that_hangs_holds_up_no_other_whatever_is_queued_for_it():
+    begun, released = threading.Event(), threading.Event()
+
+    class Stuck(Register):
+        def hang(self):
+            begun.set()
+            released.wait()
+
+    async def main():
+        loops = ClientLoops()
+        stuck, healthy = UserClient(Stuck, LONG_S, (), loops), UserClient(Register, LONG_S, (), loops)
+        hanging = asyncio.create_task(stuck.call("hang"))
+        assert await asyncio.to_thread(begun.wait, LONG_S)
+        hanging.cancel()
+        await asyncio.wait([hanging])
+        stuck.timeout_s = AT_ONCE_S
+        outcomes = await asyncio.gather(called(stuck, "read", 1), called(healthy, "read", 2))
+        assert outcomes == ["Indefinite: timed out", 2]
+        assert await healthy.call("read", 3) == 3
+        released.set()
+        await loops.finish(LONG_S)
+
+    asyncio.run(main())
+
+
+def test_each_call_has_its_own_deadline():
+    async def main():
+        loop, client = asyncio.get_running_loop(), UserClient(Register, LONG_S)
+        await client.call("read", 1)
+        now_s = loop.time()
+        loop.time = lambda: now_s + LONG_S / 2
+        call = asyncio.create_task(called(client, "hang"))
+        await asyncio.sleep(0)
+        loop.time = lambda: now_s + LONG_S + 1  # only the deadline of the first call has passed
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert not call.done()
+        loop.time = lambda: now_s + 2 * LONG_S
+        assert await call == "Indefinite: timed out"
+
+    asyncio.run(main())
+
+
+def test_a_coroutine_that_is_given_up_is_cancelled():
+    begun, cancelled = threading.Event(), threading.Event()
+
+    class Patient:
+        async def wait(self):
+            begun.set()
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                cancelled.set()
+                raise
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        call = asyncio.create_task(called(UserClient(Patient, LONG_S), "wait"))
+        assert await asyncio.to_thread(begun.wait, LONG_S)
+        later_s = loop.time() + LONG_S + 1
+        loop.time = lambda: later_s
+        return await call
+
+    assert asyncio.run(main()) == "Indefinite: timed out"
+    assert cancelled.wait(LONG_S)
+
+
 # -- where coroutines run ----------------------------------------------------------------------------------------------
 
 
