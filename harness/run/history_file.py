@@ -19,8 +19,8 @@ _SIMULATED_BATCH_SIZE = 256
 class HistoryFile:
     """An append-only history that is readable at any time, even after this process was killed.
 
-    Each event is passed to the kernel before the next is accepted, so SIGKILL can at most truncate the last line. With
-    a `digest`, events are written in batches instead, since a simulated run can be repeated.
+    Events are passed to the kernel in order, so SIGKILL leaves a prefix of the history, perhaps with a truncated last
+    line. With a `digest`, `record` writes in batches, since a simulated run can be repeated.
     """
 
     def __init__(self, path: Path, digest: Digest | None = None) -> None:
@@ -36,18 +36,19 @@ class HistoryFile:
         self._cached_size = 0
 
     def record(self, event: Event) -> None:
-        """Append the event, with its position as its index. Raises `EnvironmentFailure` if the write fails.
+        """Append the event and write it. Raises `EnvironmentFailure` as `flush` does."""
+        self.buffer(event)
+        if len(self._unwritten) >= self._batch_size:
+            self.flush()
 
-        The event then stays buffered and is written before any later one, so the file never has a gap.
-        """
+    def buffer(self, event: Event) -> None:
+        """Append the event, with its position as its index, but leave it to the next write."""
         self._unwritten.append(event if event.index == self._count else replace(event, index=self._count))
         self._count += 1
-        if len(self._unwritten) >= self._batch_size:
-            self._flush()
 
     def events(self, first: int = 0) -> list[Event]:
         """Write any buffered events, and return all events from index `first` on. Each is read from the file once."""
-        self._flush()
+        self.flush()
         return self._read_written()[first:]
 
     def peek(self, first: int = 0) -> list[Event]:
@@ -67,13 +68,16 @@ class HistoryFile:
     def close(self) -> None:
         """Write what is left, and close the file. Raises `EnvironmentFailure` if the end of the history is lost."""
         try:
-            self._flush()
+            self.flush()
         finally:
             self._unwritten.clear()
             self._file.close()
 
-    def _flush(self) -> None:
-        """Write the buffered events and add them to the digest. On error, truncate and raise `EnvironmentFailure`."""
+    def flush(self) -> None:
+        """Write the buffered events and add them to the digest. Raises `EnvironmentFailure` if the write fails.
+
+        The events then stay buffered and are written before any later one, so the file never has a gap.
+        """
         if not self._unwritten:
             return  # the file may be closed already
         lines = self._encode_lines(self._unwritten)

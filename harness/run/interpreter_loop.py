@@ -3,12 +3,18 @@
 It starts each operation on its thread, records the invocation and the completion, and wakes up when the next operation
 is due. An operation is invoked only once its thread is prepared, so the time spent connecting does not count as
 concurrency. The nemesis records its own operations (`nemesis.worker`).
+
+In real time, the operations that complete in one iteration of the event loop share a poll of the generator, and one
+write to the history with the invocations that follow them. An operation is sent only after its invocation is written.
+In virtual time, the generator is polled after every completion, since the run of a seed depends on that order.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from typing import Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
@@ -21,8 +27,23 @@ from splitbrain.harness.run.history_file import HistoryFile
 Handler = Callable[[Event], Awaitable[Completion]]
 """Executes the operations of one thread. Always returns a completion, and raises only because of a bug."""
 
-Prepare = Callable[[], Awaitable[None]]
-"""Prepares a thread for its next operation, for example by opening a client."""
+
+class Preparable(Protocol):
+    """A thread that may need to be prepared for its next operation, for example by opening a client."""
+
+    @property
+    def is_prepared(self) -> bool:
+        """Whether `prepare` has nothing to do."""
+
+    async def prepare(self) -> None:
+        """Prepare the thread."""
+
+
+class _Operation(Struct, frozen=True):
+    """An operation that is due. `invocation` is its recorded event, or None while its thread must still be prepared."""
+
+    planned: Event
+    invocation: Event | None
 
 
 class Driver:
@@ -34,16 +55,19 @@ class Driver:
         interpreter: Interpreter,
         handlers: Mapping[Thread, Handler],
         recorder: HistoryFile,
-        prepare: Mapping[Thread, Prepare] | None = None,
+        workers: Mapping[Thread, Preparable] | None = None,
     ) -> None:
         self._runtime = runtime
         self._interpreter = interpreter
         self._handlers = handlers
         self._recorder = recorder
-        self._prepare = prepare or {}
+        self._workers = workers or {}
         self._finished: Future[None] | None = None
         self._on_due: Callable[[Event], None] | None = None
         self._alarm_ns: int | None = None
+        self._has_new_completions = False
+        self._next_operations: dict[Thread, _Operation | None] = {}
+        """The threads whose tasks wait for the next poll, each with the operation that the poll has given it."""
 
     async def drive(self, generator: Generator, on_due: Callable[[Event], None] | None = None) -> None:
         """Run the generator until it is exhausted and all operations have completed. No operation starts after
@@ -71,23 +95,64 @@ class Driver:
                 break
             if self._on_due is not None:
                 self._on_due(decision)
-            runtime.spawn(self._execute(decision))
+            if runtime.is_simulated:
+                runtime.spawn(self._execute_in_virtual_time(decision))
+            else:
+                self._start_in_real_time(decision)
         if isinstance(decision, Later):
             self._wake_at(decision.time_ns)
         elif isinstance(decision, Done) and not self._finished.done():
             self._finished.set_result(None)
 
-    async def _execute(self, planned: Event) -> None:
+    async def _execute_in_virtual_time(self, planned: Event) -> None:
         """Prepare the operation's thread, execute the operation, and record both of its events."""
         thread = self._interpreter.thread_of(planned)
-        if thread in self._prepare:
-            await self._prepare[thread]()
+        if thread in self._workers:
+            await self._workers[thread].prepare()
         invocation = replace(planned, time=self._runtime.now_ns())
         record = self._recorder.record if thread != NEMESIS else lambda event: None
         record(invocation)
         completion = await self._handlers[thread](invocation)
         record(self._interpreter.complete(planned, completion, self._runtime.now_ns()))
         self._advance()
+
+    def _start_in_real_time(self, planned: Event) -> None:
+        """Buffer the invocation if its thread is prepared, and pass the operation to the thread's task or a new one."""
+        thread = self._interpreter.thread_of(planned)
+        is_prepared = thread not in self._workers or self._workers[thread].is_prepared
+        operation = _Operation(planned, self._buffer_invocation(planned) if is_prepared else None)
+        if thread in self._next_operations:
+            self._next_operations[thread] = operation
+        else:
+            self._runtime.spawn(self._execute_in_real_time(thread, operation))
+
+    async def _execute_in_real_time(self, thread: Thread, operation: _Operation | None) -> None:
+        """Execute the operation, and further ones for as long as the thread's next one is due at once."""
+        runtime, recorder = self._runtime, self._recorder
+        while operation is not None:
+            planned, invocation = operation.planned, operation.invocation
+            if invocation is None:
+                await self._workers[thread].prepare()
+                invocation = self._buffer_invocation(planned)
+            recorder.flush()
+            completion = await self._handlers[thread](invocation)
+            event = self._interpreter.complete(planned, completion, runtime.now_ns())
+            if thread != NEMESIS:
+                recorder.buffer(event)
+            self._next_operations[thread], self._has_new_completions = None, True
+            await runtime.sleep(0)  # so that the other threads whose replies have arrived complete before the poll
+            if self._has_new_completions:
+                self._has_new_completions = False
+                self._advance()
+                recorder.flush()
+            operation = self._next_operations.pop(thread)
+
+    def _buffer_invocation(self, planned: Event) -> Event:
+        """Return the invocation with the current time. That of a client is also added to the next write."""
+        invocation = replace(planned, time=self._runtime.now_ns())
+        if planned.process != NEMESIS:
+            self._recorder.buffer(invocation)
+        return invocation
 
     def _wake_at(self, time_ns: int) -> None:
         """Set the alarm for `time_ns`, unless it is already set for that time or earlier."""

@@ -32,7 +32,7 @@ from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_c
 from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.interpreter_loop import Driver, Handler, Prepare
+from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable
 from splitbrain.harness.run.log_patterns import measure_logs
 from splitbrain.harness.run.node_exits import ExitMonitor, ExitPolicy
 from splitbrain.harness.run.select_run_faults import select_run_faults
@@ -500,9 +500,8 @@ class Session:
         if injector is not None:
             handlers[NEMESIS] = injector.handle
         # Tests recorded without `writers` must replay unchanged: their operations began before the client was open.
-        prepared = workers if self.test.writers else ()
-        prepare: dict[Thread, Prepare] = {thread: worker.prepare for thread, worker in enumerate(prepared)}
-        return Driver(self.environment, Interpreter(self.test.concurrency, streams), handlers, self.recorder, prepare)
+        prepared: dict[Thread, Preparable] = dict(enumerate(workers)) if self.test.writers else {}
+        return Driver(self.environment, Interpreter(self.test.concurrency, streams), handlers, self.recorder, prepared)
 
     def _add_faults(self, operations: Generator, faults: Sequence[RecurringFault]) -> Generator:
         """Combine the operations with the faults of the test's schedule, or with random faults if it has none.

@@ -20,12 +20,17 @@ class Worker:
         self._client: Client | None = None
         self._open_error = ""
 
+    @property
+    def is_prepared(self) -> bool:
+        """Whether a client is open."""
+        return self._client is not None and getattr(self._client, "is_open", True)
+
     async def prepare(self) -> None:
         """Open a client if none is open. This can be slow, so it is not counted as part of an operation.
 
         A `Definite` error is not raised, but makes the next operation fail.
         """
-        if self._client is not None and getattr(self._client, "is_open", True):
+        if self.is_prepared:
             return
         self.close()
         client = self._new_client()

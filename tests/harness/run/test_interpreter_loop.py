@@ -18,6 +18,8 @@ from splitbrain.harness.run.interpreter_loop import Driver
 class Bare:
     """Only what a driver needs of an environment: time and tasks."""
 
+    is_simulated = True
+
     def __init__(self):
         self.loop = Loop()
 

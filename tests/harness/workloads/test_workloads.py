@@ -49,6 +49,8 @@ spec.loader.exec_module(server)
 class Bench:
     """Clients of objects in memory. Each request and each reply takes a while, and one in thirty gets lost."""
 
+    is_simulated = True
+
     def __init__(self, objects, seed, *, only_registers=False):
         self.loop, self.random, self.objects = Loop(), Random(seed), objects
         self.only_registers = only_registers
