@@ -43,7 +43,10 @@ class Generator(Protocol):
         """Return a due `context.invocation`, `Later` or PENDING, with the generator to use next; None if exhausted."""
 
     def update(self, context: Context, event: Event) -> Generator:
-        """Return the generator to use after this invocation or completion."""
+        """Return the generator to use after this invocation or completion.
+
+        If the event changes nothing, return `self`: the combinators around it then need no copies either.
+        """
 
 
 Generators = tuple[Generator, ...]
@@ -222,6 +225,8 @@ def _update_owner(generators: Generators, context: Context, event: Event, owners
     for index, threads in enumerate(owners):
         if thread in threads:
             updated = generators[index].update(context.only(threads), event)
+            if updated is generators[index]:
+                break
             return (*generators[:index], updated, *generators[index + 1 :])
     return generators
 
@@ -249,7 +254,8 @@ class Limit(Struct, frozen=True):
         return step[0], Limit(self.count - isinstance(step[0], Event), step[1])
 
     def update(self, context: Context, event: Event) -> Generator:
-        return Limit(self.count, self.generator.update(context, event))
+        updated = self.generator.update(context, event)
+        return self if updated is self.generator else Limit(self.count, updated)
 
 
 class TimeLimit(Struct, frozen=True):
@@ -270,7 +276,8 @@ class TimeLimit(Struct, frozen=True):
         return answer, TimeLimit(self.seconds, generator, end_ns)
 
     def update(self, context: Context, event: Event) -> Generator:
-        return TimeLimit(self.seconds, self.generator.update(context, event), self.end_ns)
+        updated = self.generator.update(context, event)
+        return self if updated is self.generator else TimeLimit(self.seconds, updated, self.end_ns)
 
 
 _UNTIL_POLL_NS = 250_000_000
@@ -341,7 +348,10 @@ class Stagger(Struct, frozen=True):
         return step[0], Stagger(self.seconds, step[1], self.least, next_ns, self.together)
 
     def update(self, context: Context, event: Event) -> Generator:
-        return Stagger(self.seconds, self.generator.update(context, event), self.least, self.next_ns, self.together)
+        updated = self.generator.update(context, event)
+        if updated is self.generator:
+            return self
+        return Stagger(self.seconds, updated, self.least, self.next_ns, self.together)
 
 
 _CATCH_UP_NS: Final = 20_000_000
@@ -381,7 +391,10 @@ class OnThreads(Struct, frozen=True):
         if thread_of(event, context.workers) not in self.chosen:
             return self
         own_context = context.only(self.chosen, context.streams[self.stream])
-        return OnThreads(self.stream, self.choose, self.generator.update(own_context, event), self.chosen)
+        updated = self.generator.update(own_context, event)
+        if updated is self.generator and self.waiting is None:
+            return self
+        return OnThreads(self.stream, self.choose, updated, self.chosen)
 
 
 def clients(generator: Generator) -> Generator:
@@ -478,4 +491,6 @@ class PerKey(Struct, frozen=True):
 
     def update(self, context: Context, event: Event) -> Generator:
         generators = _update_owner(self.generators, context, event, self.groups)
+        if generators is self.generators:
+            return self
         return PerKey(self.group_size, self.make, self.groups, generators, self.next_key)
