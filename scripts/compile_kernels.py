@@ -39,7 +39,7 @@ from splitbrain.checkers.kernels import words
 
 ctypedef long long Word
 ctypedef bint Bool
-ctypedef object Callback
+ctypedef object Object
 ctypedef long long[::1] Words
 ctypedef int[::1] HalfWords
 ctypedef const unsigned char[::1] Bytes
@@ -51,13 +51,15 @@ DIRECTIVES = {
     "language_level": 3,
     "infer_types": True,
     "wraparound": False,  # a negative index is out of bounds
-    "boundscheck": not os.environ.get("NOBOUNDS"),
     "initializedcheck": False,
     "auto_pickle": False,
     "binding": False,
 }
+# Only in the search do the kernels take most of the time. Checking its indexes would make it half as slow again. The
+# other modules check theirs, and are optimized less, which shortens the build.
+FULLY_OPTIMIZED = {"search"}
 C_FLAGS = (
-    *("-O2", "-fPIC", "-DNDEBUG", "-DPy_LIMITED_API=0x030B0000"),
+    *("-fPIC", "-DNDEBUG", "-DPy_LIMITED_API=0x030B0000"),
     "-fwrapv",  # hash functions overflow
     "-DCYTHON_CLINE_IN_TRACEBACK=0",
     *(("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared", "-s")),
@@ -127,7 +129,9 @@ def translate_to_c(name: str, source: str, directory: Path) -> Path:
     from Cython.Compiler.Main import CompilationOptions, compile_single, default_options
 
     c_file, source_file = directory / f"{name}.c", directory / f"{name}.pyx"
-    options = CompilationOptions(default_options, compiler_directives=DIRECTIVES)
+    options = CompilationOptions(
+        default_options, compiler_directives={**DIRECTIVES, "boundscheck": name not in FULLY_OPTIMIZED}
+    )
     if name == MEMORY_VIEWS:
         options.shared_c_file_path = str(c_file)
         generate_shared_module(options)
@@ -143,7 +147,8 @@ def compile_c(c_file: Path) -> Path:
     """Run the C compiler, and return the extension module."""
     compiler, more_flags = shlex.split(os.environ.get("CC", "cc")), shlex.split(os.environ.get("CFLAGS", ""))
     output, headers = c_file.with_suffix(SUFFIX), sysconfig.get_path("include")
-    command = [*compiler, *C_FLAGS, f"-I{headers}", *more_flags, str(c_file), "-o", str(output)]
+    level = "-O2" if c_file.stem in FULLY_OPTIMIZED else "-O1"
+    command = [*compiler, level, *C_FLAGS, f"-I{headers}", *more_flags, str(c_file), "-o", str(output)]
     subprocess.run(command, check=True, timeout=TIMEOUT_S)
     return output
 
@@ -153,7 +158,7 @@ def describe_build(source: str) -> str:
     import Cython
 
     tools = Cython.__version__, sysconfig.get_platform(), os.environ.get("CC"), os.environ.get("CFLAGS")
-    return f"# {tools} {DIRECTIVES} {C_FLAGS}\n{source}"
+    return f"# {tools} {DIRECTIVES} {FULLY_OPTIMIZED} {C_FLAGS}\n{source}"
 
 
 def is_up_to_date(name: str, source: str) -> bool:

@@ -16,8 +16,9 @@ from msgspec import Raw
 
 from splitbrain.checkers.formats.edn_atoms import MAX_DIGITS
 from splitbrain.checkers.formats.edn_values import INTEGER, SOME, parse_values
+from splitbrain.checkers.history.columnar.codes import KIND, NONE_CODE
 from splitbrain.checkers.history.columnar.lazy_json import RAW_JSON, LazyJsonTable
-from splitbrain.checkers.history.columnar.value_table import KIND, NONE_CODE, Code
+from splitbrain.checkers.history.columnar.value_table import Code
 from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.hashable_values import Word
 

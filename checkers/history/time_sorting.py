@@ -11,7 +11,8 @@ from enum import Enum, auto
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.events import INFO, TYPE, Pairs, Recording
+from splitbrain.checkers.history.columnar.codes import INFO, TYPE
+from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.operation import MISSING, HistoryError, Operation
 
 CALL, TIED, RETURN = range(3)  # the order of events with equal times

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 Word = int  # long long
 Bool = bool  # int
-Callback = Any  # a Python object: a function that the kernel calls
+Object = Any  # any Python object
 Bytes = bytes | bytearray  # a view of unsigned char
 if TYPE_CHECKING:
     Words = array[int]  # a view of long long: an array("q")

@@ -15,10 +15,9 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
+from splitbrain.checkers.history.columnar.codes import INVOKE, NONE_CODE, OK, TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.history.columnar.events import INVOKE, OK, TYPE_BITS
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
-from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Boolean
 from splitbrain.checkers.history.operation import Operation

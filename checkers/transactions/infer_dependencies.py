@@ -3,7 +3,7 @@
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
-from splitbrain.checkers.history.columnar.events import FAIL, INFO
+from splitbrain.checkers.history.columnar.codes import FAIL, INFO
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.kernels.words import WORD_BYTES, filled
 from splitbrain.checkers.models.model import ModelError

@@ -4,10 +4,12 @@ Several files are checked in parallel, the smallest first. A file that cannot be
 affect the others.
 """
 
+import gc
 import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -35,6 +37,13 @@ from splitbrain.harness.commands.recorded_workload import (
 from splitbrain.harness.errors import UsageError
 
 GRACE_S = 0.5  # after the time limit, so that a check can stop by itself and report its progress
+# With many files, every worker is likely to need these. Importing them takes as long as checking 20 short histories.
+PRELOAD_MIN_FILES = 20
+PRELOADED_MODULES = (
+    "networkx",
+    "splitbrain.checkers.linearizability.counterexample.find_and_confirm",
+    "splitbrain.checkers.linearizability.search.engine",
+)
 PROCESS_KILLED = "the process that checked it was killed, perhaps because memory ran out"
 MAX_NESTING = 10_000
 KEYS_SPLIT_NOTE = "values were read as [key value] and keys checked separately; use --keyed no to keep values whole"
@@ -212,6 +221,10 @@ def _check_all(requests: Sequence[FileCheck]) -> list[FileResult]:
         return [_check_with_deadline(requests[0])]
     if not hasattr(os, "fork"):  # as on Windows
         return [_check_catching_errors(request) for request in requests]
+    if len(requests) >= PRELOAD_MIN_FILES:
+        for module in PRELOADED_MODULES:
+            import_module(module)
+        gc.freeze()  # otherwise a collection in a worker would write to every object, and so copy all pages
     smallest_first = sorted(requests, key=lambda request: _read_file_size(request.path))
     results: dict[Path, FileResult] = {}
     remaining = smallest_first
@@ -270,6 +283,8 @@ def _check_catching_errors(request: FileCheck) -> FileResult:
         return _build_unchecked_result(request, "error", one_line(_describe_error(error)), start)
     except Exception as error:  # noqa: BLE001 - a check that crashed proves nothing, and the others continue
         return _build_unchecked_result(request, Verdict.UNKNOWN, one_line(f"the checker crashed: {error!r}"), start)
+    finally:
+        gc.collect(0)  # a reference cycle may hold the whole history, and the command rarely collects by itself
 
 
 def _build_unchecked_result(

@@ -8,27 +8,28 @@ represented by the event numbers of its invocation and its completion, from whic
 from array import array
 from collections.abc import Iterable, Sequence
 from copy import copy
-from itertools import count, islice, repeat
-from operator import le, lt
+from itertools import islice
+from operator import le
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible
-from splitbrain.checkers.history.columnar.value_table import NONE_CODE, UNSET_CODE, ValueTable
+from splitbrain.checkers.history.columnar import event_kernels as k
+from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_CODE, OK, TYPE, TYPE_BITS, UNSET_CODE
+from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, HistoryError, Key
 from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
+from splitbrain.checkers.kernels.words import Words, filled
 
 if TYPE_CHECKING:
     Integers = array[int]
 
-TYPES: Final = {"invoke": 0, "ok": 1, "fail": 2, "info": 3}
-INVOKE, OK, FAIL, INFO = range(4)
-TYPE_BITS, TYPE = 2, 3
+TYPES: Final = {"invoke": INVOKE, "ok": OK, "fail": FAIL, "info": INFO}
 NO_VERSION: Final = -1 << 63
 BATCH_SIZE = 4096  # events
 BYTES_PER_NAME = 160
@@ -37,6 +38,7 @@ EVENTS_PER_CLOCK_CHECK = 1 << 16
 MAX_UNREPORTED_SKEW_NS = 1_000_000  # times that run backwards by more than this are reported
 PROCESS_TYPES, INDEX_TYPES, INTEGER_TYPES = frozenset({int, str}), frozenset({int, NoneType}), {int}
 VERSION_TYPES, ERROR_TYPES = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
+REPLY_FIELDS = "version", "error", "actual", "replied"
 
 
 class Interner(dict[Any, int]):
@@ -45,6 +47,11 @@ class Interner(dict[Any, int]):
     def __missing__(self, name: object) -> int:
         self[name] = number = len(self)
         return number
+
+
+def _list_added(numbers: Interner, known: int) -> list[Any]:
+    """Return the names after the first `known`, in time proportional to their number."""
+    return [*islice(reversed(numbers), len(numbers) - known)][::-1]
 
 
 class Pairs(NamedTuple):
@@ -66,7 +73,7 @@ class Recording:
 
     def __init__(self, source: str, meter: Meter | None = None, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self.source = source
-        self.line, self.code, self.process = array("Q"), array("i"), array("i")
+        self.line, self.code, self.process = array("q"), array("i"), array("i")
         self.time, self.value = array("q"), array("q")
         self.key: Integers | None = None
         self.index: Integers | None = None  # None while every index equals the zero-based line number
@@ -99,23 +106,34 @@ class Recording:
 
     def add(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         """Validate a batch of events, append them with their line numbers, and charge their memory to the meter."""
-        before = len(self.code)
-        processes, types, names = [e.process for e in events], [e.type for e in events], [e.f for e in events]
-        if not (PROCESS_TYPES.issuperset(map(type, processes)) and set(map(type, names)) <= {str} and all(names)):
-            self._raise_malformed(lines, events)
-        if not set(types) <= TYPES.keys():
-            self._raise_malformed(lines, events)
-        number, kind = self.names, TYPES
-        codes = [number[f] << TYPE_BITS | kind[type_] for f, type_ in zip(names, types, strict=True)]
-        self.code.extend(array("i", codes))
-        self.process.fromlist([*map(self.processes.__getitem__, processes)])
-        self.line.fromlist(list(lines))
-        self._add_values(lines, events, types, processes)
+        before, line_column = len(self.code), array("q", lines)
+        code, process = self._encode_names(lines, events)
+        self.code += code
+        self.process += process
+        self.line += line_column
+        values = k.list_values(events, code, process, self.processes.get(NEMESIS, MISSING))
+        self.value += self._encode_values("value", lines, values)
         self._add_keys(lines, events, before)
-        self._add_indexes(lines, events, before)
+        self._add_indexes(line_column, events, before)
         self._add_times(lines, events)
         self._add_replies(lines, events, before)
         self._charge_memory(lines)
+
+    def _encode_names(self, lines: Sequence[int], events: Sequence[Event]) -> "tuple[Integers, Integers]":
+        """Return the code and the process number of each event. Raises HistoryError if a name is malformed."""
+        code, types, process = (array("i", [0]) * len(events) for _ in range(3))
+        known_names, type_numbers = len(self.names), Interner(TYPES)
+        if not (
+            k.read_names(events, "f", self.names, code)
+            and all(type(f) is str and f for f in _list_added(self.names, known_names))
+            and k.read_names(events, "type", type_numbers, types)
+            and len(type_numbers) == len(TYPES)
+            and k.read_names(events, "process", self.processes, process)
+            and None not in self.processes
+        ):
+            self._raise_malformed(lines, events)
+        k.add_types(code, types)
+        return code, process
 
     def _raise_malformed(self, lines: Sequence[int], events: Sequence[Event]) -> NoReturn:
         """Raise for the first event with a malformed field."""
@@ -137,16 +155,6 @@ class Recording:
                 raise HistoryError(f"{where} error {event.error!r}; an error must be a string")
         raise AssertionError("one of the events is malformed")
 
-    def _add_values(
-        self, lines: Sequence[int], events: Sequence[Event], types: Sequence[str], processes: Sequence[object]
-    ) -> None:
-        """Append the codes of the events' values to the `value` column. `info` and nemesis events get null."""
-        values = [event.value for event in events]
-        if "info" in types or NEMESIS in processes:  # values that are never used, and may be anything
-            known = zip(values, types, processes, strict=True)
-            values = [None if type_ == "info" or process == NEMESIS else value for value, type_, process in known]
-        self.value.extend(self._encode_values("value", lines, values))
-
     def _encode_values(self, name: str, lines: Sequence[int], values: Sequence[object]) -> "Integers":
         """Return the codes of the values. Raises HistoryError, naming the field `name` and the line, for a bad one."""
         try:
@@ -161,20 +169,18 @@ class Recording:
 
     def _add_keys(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         """Append the events' key numbers. The first non-null key creates the column, padded for `before` events."""
-        keys = [event.key for event in events]
         if self.key is None:
-            if set(map(type, keys)) <= {NoneType}:
+            if k.is_always(events, "key", None):
                 return
             self._intern_key(None, 0)
             self.key = array("i", [0]) * before
-        numbers = self.keys
-        if PLAIN.issuperset(map(type, keys)):
-            for key in dict.fromkeys(keys):
-                if key not in numbers:
-                    self._intern_key(key, lines[0])
-            self.key.extend(array("i", [numbers[key] for key in keys]))
-        else:
-            self.key.extend([self._intern_key(key, line) for key, line in zip(keys, lines, strict=True)])
+        are_plain = k.read_names(events, "key", self.keys, numbers := array("i", [0]) * len(events))
+        self.key_values += _list_added(self.keys, len(self.key_values))  # a plain key is its own `exact_key`
+        self.key.extend(
+            numbers
+            if are_plain
+            else [self._intern_key(event.key, line) for event, line in zip(events, lines, strict=True)]
+        )
 
     def _intern_key(self, key: Key, line: int) -> int:
         """Return the number of a key, assigning the next one if it is new. Raises HistoryError for an invalid key."""
@@ -187,43 +193,38 @@ class Recording:
             self.key_values.append(frozen)
         return number
 
-    def _add_indexes(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
+    def _add_indexes(self, lines: Words, events: Sequence[Event], before: int) -> None:
         """Append the events' indexes. No column is stored as long as each index is its line number minus 1."""
-        indexes = [event.index for event in events]
-        if not set(map(type, indexes)) <= INTEGER_TYPES:
-            if not INDEX_TYPES.issuperset(map(type, indexes)):
+        if not k.read_integers(events, "index", indexes := filled(len(events))):
+            if not INDEX_TYPES.issuperset(type(event.index) for event in events):
                 self._raise_malformed(lines, events)
-            indexes = [MISSING if index is None else index for index in indexes]
+            for position, event in enumerate(events):
+                try:
+                    indexes[position] = MISSING if event.index is None else event.index
+                except OverflowError:
+                    raise HistoryError(
+                        f"{self.source}:{lines[position]}: index {event.index} is out of range"
+                    ) from None
+        self._track_index_order(indexes)
         if self.index is None:
-            if indexes == [line - 1 for line in lines]:
-                self._track_index_order(indexes)
+            if k.is_one_less(indexes, lines):
                 return
             self.index = array("q", [line - 1 for line in self.line[:before]])
-        self._track_index_order(indexes)
-        try:
-            self.index.fromlist(indexes)
-        except OverflowError:
-            line, index = next((line, i) for line, i in zip(lines, indexes, strict=True) if abs(i) >> 63)
-            raise HistoryError(f"{self.source}:{line}: index {index} is out of range") from None
+        self.index += indexes
 
-    def _track_index_order(self, indexes: Sequence[int]) -> None:
+    def _track_index_order(self, indexes: Words) -> None:
         """Update whether all events so far have an index, and whether the indexes are strictly ascending."""
-        if self.by_index and min(indexes, default=0) < 0:
-            self.by_index = False
-        if self.by_index and self._ascending and indexes:
-            self._ascending = self._newest_index < indexes[0] and all(map(lt, indexes, islice(indexes, 1, None)))
+        if self.by_index and indexes:
+            self._ascending = self._ascending and k.is_ascending(indexes, self._newest_index)
             self._newest_index = indexes[-1]
+            self.by_index = self._ascending or min(indexes) >= 0
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         """Parse and append the events' times, switching to a column of floats once a time has a fraction."""
-        times = [event.time for event in events]
-        if self._fractional_times is None and set(map(type, times)) <= INTEGER_TYPES:
-            try:
-                self.time.extend(array("q", times))
-                return
-            except OverflowError:
-                pass  # an out-of-range time, which is handled below
-        stamps: list[Any] = [*map(parse_timestamp, times)]
+        if self._fractional_times is None and k.read_integers(events, "time", times := filled(len(events))):
+            self.time += times
+            return
+        stamps: list[Any] = [parse_timestamp(event.time) for event in events]
         if None in stamps:
             self._raise_malformed(lines, events)
         if self._fractional_times is None and not set(map(type, stamps)) <= INTEGER_TYPES:
@@ -235,9 +236,7 @@ class Recording:
 
     def _add_replies(self, lines: Sequence[int], events: Sequence[Event], before: int) -> None:
         """Add the fields that only some completions have."""
-        if all(column is None for column in (self.version, self.error, self.actual, self.replied)) and not [
-            event for event in events if not UNSET is event.version is event.error is event.actual is event.replied
-        ]:
+        if all(getattr(self, field) is None and k.is_always(events, field, UNSET) for field in REPLY_FIELDS):
             return
         versions, errors = [event.version for event in events], [event.error for event in events]
         actuals = [event.actual for event in events]
@@ -351,32 +350,19 @@ class Recording:
 
     def _pair_events(self) -> Pairs:
         """Match each client invocation with the next completion of its process. Raises HistoryError on a mismatch."""
-        calls, ends, events = array("i"), array("i", [MISSING]) * len(self), array("q")
-        nemesis = self.processes.get(NEMESIS, MISSING)
-        # For each process: its open operation, and the name (as the code of an `info`) and key of that operation.
-        pending_of, name_of, key_of = ([MISSING] * len(self.processes) for _ in range(3))
-        rows, operations = zip(count(), self.process, self.code, self.key or repeat(0)), 0
+        calls, ends, events = array("i", [0]) * len(self), array("i", [MISSING]) * len(self), filled(len(self))
+        nemesis, pending = self.processes.get(NEMESIS, MISSING), filled(len(self.processes), MISSING)
+        pairing = k.Pairing(self.code, self.process, self.key or array("i"), nemesis, pending, calls, ends, events)
         for first in range(0, len(self), EVENTS_PER_CLOCK_CHECK):
             self._check_time_limit(first)
-            for number, process, code, key in islice(rows, EVENTS_PER_CLOCK_CHECK):
-                if process == nemesis:
-                    continue
-                operation = pending_of[process]
-                if not code & TYPE:
-                    if operation >= 0:
-                        self._raise_still_pending(number, calls[operation])
-                    pending_of[process], name_of[process], key_of[process] = operations, code | INFO, key
-                    calls.append(number)
-                    events.append(operations)
-                    operations += 1
-                    continue
-                if operation < 0 or name_of[process] != code | INFO or key_of[process] != key:
-                    self._raise_unmatched(number, operation, calls)
-                pending_of[process] = MISSING
-                ends[operation] = number
-                if code != name_of[process]:
-                    events.append(~operation)
-        del ends[operations:]
+            wrong = k.pair_events(pairing, first, min(len(self), first + EVENTS_PER_CLOCK_CHECK))
+            if wrong != MISSING and self.code[wrong] & TYPE == INVOKE:
+                self._raise_still_pending(wrong, calls[pending[self.process[wrong]]])
+            if wrong != MISSING:
+                self._raise_unmatched(wrong, pending[self.process[wrong]], calls)
+        operation_count, event_count = pairing.operation_count, pairing.event_count
+        del pairing  # an array cannot shrink while there is a view of it
+        del calls[operation_count:], ends[operation_count:], events[event_count:]
         return Pairs(calls, ends, events)
 
     def _check_time_limit(self, number: int) -> None:

@@ -12,7 +12,8 @@ from typing import Any
 
 from msgspec import Raw, UnsetType
 
-from splitbrain.checkers.history.columnar.value_table import KIND, KIND_BITS, Code, ValueTable
+from splitbrain.checkers.history.columnar.codes import KIND, KIND_BITS
+from splitbrain.checkers.history.columnar.value_table import Code, ValueTable
 from splitbrain.checkers.history.file_limits import FileLimits, too_deep_message
 from splitbrain.checkers.history.hashable_values import NotAValueError
 from splitbrain.checkers.history.operation import HistoryError

@@ -20,9 +20,10 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import (
     renumber,
     select_indexes,
 )
+from splitbrain.checkers.history.columnar.codes import FAIL, INFO, KIND, OK, PAIR, TYPE, TYPE_BITS, UNSET_CODE
 from splitbrain.checkers.history.columnar.columns import LazyOperations
-from splitbrain.checkers.history.columnar.events import FAIL, INFO, NO_VERSION, OK, TYPE, TYPE_BITS, Interner, Recording
-from splitbrain.checkers.history.columnar.value_table import KIND, PAIR, UNSET_CODE
+from splitbrain.checkers.history.columnar.event_kernels import combine_codes
+from splitbrain.checkers.history.columnar.events import NO_VERSION, Interner, Recording
 from splitbrain.checkers.history.operation import MISSING, Key, Operation, Status
 
 if TYPE_CHECKING:
@@ -165,13 +166,9 @@ class RecordedOperations(LazyOperations):
         Operations of one shape have the same name and status. If they returned, they also agree on whether they have a
         version or an `actual`, and on whether the error is "mismatch".
         """
-        r, ends = self.recording, self.ends
-        called, ended, mismatch = (
-            gather(r.code, self.calls),
-            gather(r.code, ends),
-            r.errors.get("mismatch", MISSING),
-        )
-        shape_keys = codes = map_columns(lambda f, code, end: f | code & TYPE | (end < 0) * INFO, called, ended, ends)
+        r, ends, mismatch = self.recording, self.ends, self.recording.errors.get("mismatch", MISSING)
+        shape_keys = codes = array("i", [0]) * len(ends)
+        combine_codes(r.code, self.calls, ends, codes)
         for column, expected in ((r.version, NO_VERSION), (r.actual, UNSET_CODE), (r.error, mismatch)):
             if column is not None:
                 shape_keys = map_columns(partial(_append_shape_bit, expected), shape_keys, codes, gather(column, ends))

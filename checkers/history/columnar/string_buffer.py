@@ -9,7 +9,7 @@ from itertools import accumulate, count
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import check_deadline, interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, map_columns
+from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, map_columns
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
 
@@ -47,13 +47,7 @@ class StringTable(NamedTuple):
         if not {str}.issuperset(map(type, strings)):
             return None
         first: list[dict[str, int]] = [{} for _ in shapes]  # a kind is numbered by the index of its first operation
-        kind = array(
-            "q",
-            [
-                first[shape_number].setdefault(string, index)
-                for shape_number, string, index in zip(interruptible(shape), strings, count())
-            ],
-        )
+        kind = array("q", map(dict.setdefault, map(first.__getitem__, interruptible(shape)), strings, count()))
         parts = [
             string if index == kind_number else ""
             for kind_number, string, index in zip(interruptible(kind), strings, count())
@@ -62,7 +56,7 @@ class StringTable(NamedTuple):
         ends = array("q", accumulate(map(len, parts if joined.isascii() else map(encode, parts)), initial=0))
         check_deadline(len(kind))
         rows = array("q", [0]) * (ROW * len(kind))
-        rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = array("q", shape), ends[:-1], ends[1:]
+        rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = as_words(shape), ends[:-1], ends[1:]
         return cls(encode(joined), shapes, rows, kind)
 
 

@@ -6,11 +6,12 @@ values are interned in a table.
 
 from array import array
 from collections.abc import Iterable, Sequence
-from itertools import islice
 from types import NoneType
 
 from msgspec import UNSET
 
+from splitbrain.checkers.history.columnar.codes import INTEGER, INTERNED, KIND, KIND_BITS, MAX_INLINE_INTEGER, PAIR
+from splitbrain.checkers.history.columnar.event_kernels import encode_values
 from splitbrain.checkers.history.file_limits import (
     DEFAULT_LIMITS,
     MAX_SAFE_DEPTH,
@@ -25,15 +26,10 @@ from splitbrain.checkers.history.hashable_values import (
     freeze,
     freeze_plain_lists,
 )
+from splitbrain.checkers.kernels.words import filled
 
 Code = int
-KIND_BITS, KIND = 2, 3
-INTERNED, INTEGER, PAIR = 0, 1, 2  # the tag in a code's low bits: index into `interned`, integer, or index of a pair
-NONE_CODE: Code = 0  # the code of None
-UNSET_CODE: Code = 1 << KIND_BITS  # the code of UNSET
-MAX_INLINE_INTEGER = 1 << 61
 SIMPLE = frozenset({int, str, NoneType})
-STRING_OR_NONE = frozenset({str, NoneType})
 BYTES_PER_INTERNED_VALUE = 160  # an estimate, including the dictionary entry
 
 
@@ -48,22 +44,8 @@ class ValueTable:
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Return the codes of the values. Raises NotAValueError."""
-        if STRING_OR_NONE.issuperset(map(type, values)):
-            return self._intern_all(values)
-        code = self.code
-        return array(
-            "q",
-            [
-                value << KIND_BITS | INTEGER
-                if type(value) is int and -MAX_INLINE_INTEGER <= value < MAX_INLINE_INTEGER
-                else NONE_CODE
-                if value is None
-                else UNSET_CODE
-                if value is UNSET
-                else code(value)
-                for value in values
-            ],
-        )
+        encode_values(values, self._numbers, self.interned, self.code, codes := filled(len(values)))
+        return codes
 
     def code(self, value: object) -> Code:
         """Return the code of a value, adding it to the table if necessary. Raises NotAValueError."""
@@ -104,13 +86,6 @@ class ValueTable:
         if number == len(self.interned):
             self.interned.append(value)
         return number << KIND_BITS
-
-    def _intern_all(self, values: Sequence[object]) -> "array[Code]":
-        """Like `_intern` for many values that are their own keys, but without a function call per value."""
-        numbers = self._numbers
-        codes = [numbers.setdefault(value, len(numbers)) << KIND_BITS for value in values]
-        self.interned += reversed([*islice(reversed(numbers), len(numbers) - len(self.interned))])
-        return array("q", codes)
 
     def value(self, code: Code) -> object:
         """Return the frozen value of a code."""

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, renumber
+from splitbrain.checkers.history.columnar.codes import NONE_CODE
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.history.columnar.value_table import NONE_CODE
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.kernels.words import Words, filled

@@ -13,9 +13,10 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather, map_columns, select_indexes
+from splitbrain.checkers.history.columnar.codes import INTERNED, KIND, PAIR, UNSET_CODE
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.history.columnar.value_table import INTERNED, KIND, PAIR, UNSET_CODE, Code, ValueTable
+from splitbrain.checkers.history.columnar.value_table import Code, ValueTable
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.linearizability.register.zones_kernel import CAS, READ, WRITE

@@ -91,6 +91,9 @@ class FrontierSearch:
         self._dfs_steps = self._dfs_bytes = self._cells = 0
         self._prefers_dfs = isinstance(source, VectorStates) and source.model.datatype not in FRONTIER_FIRST_DATATYPES
         self._steps_per_event = COMPILED_STEPS_PER_EVENT if isinstance(source, VectorStates) else 1
+        # The rules need an object for each operation. For a long history, a short pass without Python costs less.
+        is_pass_cheaper = isinstance(source, VectorStates) and len(columns.events) > STEPS_UNTIL_RULES
+        self._first_precheck_turn = DFS_FIRST_TURN if is_pass_cheaper else RULES_TURN
         self.states_source = source
         self.name = "compiled search" if is_compiled("search") else "search"
         self.keys = len(columns.keys) if by_key else 1
@@ -140,7 +143,7 @@ class FrontierSearch:
             return self._accept_outside_decision(key)
         while True:
             if (turn == unsatisfiable_turn and self._try_unsatisfiable()) or (
-                turn in (RULES_TURN, DFS_FIRST_TURN) and self._try_precheck(key, turn)
+                turn >= self._first_precheck_turn and self._try_prechecks(key, turn)
             ):
                 return self._accept_outside_decision(key)
             if turn > 0:
@@ -217,6 +220,10 @@ class FrontierSearch:
             meter.bytes -= self._dfs_bytes
             self._create_dfs = self._dfs = None
         return decision is not None
+
+    def _try_prechecks(self, key: int, turn: int) -> bool:
+        """Return whether one of the prechecks that are due by this turn rejects the key."""
+        return any(self._try_precheck(key, due) for due in (RULES_TURN, DFS_FIRST_TURN) if due <= turn)
 
     def _try_precheck(self, key: int, turn: int) -> bool:
         """Return whether the precheck of this turn rejects the key, and set `_outside_decision`. Each runs only once.

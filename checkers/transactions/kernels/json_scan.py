@@ -7,8 +7,7 @@ errors.
 
 from dataclasses import dataclass
 
-from splitbrain.checkers.history.columnar.events import INFO, OK, TYPE
-from splitbrain.checkers.history.columnar.value_table import KIND_BITS
+from splitbrain.checkers.history.columnar.codes import INFO, KIND_BITS, OK, TYPE
 from splitbrain.checkers.kernels import cython
 from splitbrain.checkers.kernels.words import Bytes, HalfWords, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table

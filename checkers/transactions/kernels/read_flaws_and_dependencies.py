@@ -8,7 +8,7 @@ register. It comes after the last known version of its key, and after all reader
 from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.events import FAIL, INFO, OK
+from splitbrain.checkers.history.columnar.codes import FAIL, INFO, OK
 from splitbrain.checkers.kernels import cython
 from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
 

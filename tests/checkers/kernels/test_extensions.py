@@ -64,10 +64,10 @@ def report(package, **variables):
 @pytest.mark.slow
 def test_kernels_are_not_used_after_their_source_or_one_of_their_constants_has_changed(package):
     assert report(package) == ["invalid"]
-    for name in ("linearizability/search/kernels/dfs.py", "history/columnar/value_table.py"):
+    for name in ("linearizability/search/kernels/dfs.py", "history/columnar/codes.py"):
         with (package / "checkers" / name).open("a") as source:
             source.write("# edited\n")
-    assert report(package) == ["invalid", "queue", "search", "transactions"]
+    assert report(package) == ["invalid", "columns", "queue", "search", "transactions"]
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ wrong verdict, since the Wing-Gong search confirms every counterexample.
 from dataclasses import dataclass
 
 from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Callback, Word, Words
+from splitbrain.checkers.kernels.words import Object, Word, Words
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER
 from splitbrain.checkers.linearizability.search.kernels.vector_set import (
@@ -98,7 +98,7 @@ def run_steps(dfs: DfsArrays, seen: Words, code: Words, states: Words, max_steps
 
 
 @cython.ccall
-def run_model_steps(dfs: DfsArrays, seen: Words, step: Callback, max_steps: Word) -> None:
+def run_model_steps(dfs: DfsArrays, seen: Words, step: Object, max_steps: Word) -> None:
     """Like `run_steps`, with a Python function from a kind and a state to the next state, which may set STOP."""
     steps = dfs.scalars[SCANNED] = dfs.scalars[STOP] = 0
     while steps < max_steps and dfs.scalars[SCANNED] < MAX_SCANNED and has_space(seen) and not dfs.scalars[STOP]:

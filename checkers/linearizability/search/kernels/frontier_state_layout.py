@@ -9,7 +9,7 @@ from operator import mul
 from typing import NamedTuple
 
 from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Bytes, Callback, Word, Words, filled
+from splitbrain.checkers.kernels.words import Bool, Bytes, Object, Word, Words, filled
 
 CONFIGURATION_WORDS = 8  # of one configuration, beside one for each class of crashed operations
 SLOT_BITS = 62  # slots in each word of a mask
@@ -159,7 +159,7 @@ class Search:
     discharged: Words  # mask of the pending operations that no longer need to be linearized
     visible: Words  # mask of those that were linearized visibly
     used: Words  # crashed operations used of each class, in rows
-    compute_transition: Callback = None  # (kind, state) -> the next state, for a transition that the table lacks
+    compute_transition: Object = None  # (kind, state) -> the next state, for a transition that the table lacks
 
 
 GROUPS = (  # the arrays that a search writes, grouped by length
