@@ -14,7 +14,7 @@ Definition = TypeVar("Definition", bound=Callable[..., Any])
 PACKAGE = "splitbrain.compiled"
 CHECKERS = "splitbrain.checkers."
 SOURCES = {
-    "columns": ("history.columnar.column_kernels", "history.columnar.event_kernels"),
+    "columns": tuple(f"history.columnar.{module}" for module in ("column_kernels", "event_kernels", "string_buffer")),
     "queue": tuple(
         f"linearizability.queue.{module}"
         for module in ("min_heap", "sweep_common", "queue_kernel", "stack_kernel", "encode_operations_kernel")

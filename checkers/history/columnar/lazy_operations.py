@@ -23,7 +23,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import (
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, KIND, OK, PAIR, TYPE, TYPE_BITS, UNSET_CODE
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.columnar.event_kernels import combine_codes
-from splitbrain.checkers.history.columnar.events import NO_VERSION, Interner, Recording
+from splitbrain.checkers.history.columnar.events import NO_VERSION, Recording
 from splitbrain.checkers.history.operation import MISSING, Key, Operation, Status
 
 if TYPE_CHECKING:
@@ -218,8 +218,7 @@ class RecordedOperations(LazyOperations):
         if r.key is None:
             only: list[Key] = [None]
             return only[: len(self)], array("q", [0]) * len(self)
-        numbers = Interner()
-        key = array("q", [numbers[r.key[call]] for call in self.calls])
+        key, numbers = renumber(gather(r.key, self.calls))
         return [r.key_values[number] for number in numbers], key
 
 

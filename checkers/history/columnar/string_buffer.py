@@ -1,17 +1,19 @@
-"""The strings of a history in one byte buffer, so that compiled code can compare them without calling Python.
+"""The strings of a history in one byte buffer, so that the search can compare them without calling Python.
 
 The encoding is injective, even for lone surrogates, and preserves concatenation.
 """
 
 from array import array
 from collections.abc import Callable, Container, Sequence
-from itertools import accumulate, count
+from itertools import count
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.budget import check_deadline, interruptible
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, map_columns
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.kernels import cython
+from splitbrain.checkers.kernels.words import Object, Words, filled
 
 SHAPE, BEGIN, END, ROW = range(4)  # the offsets of the fields in a row, and the size of a row
 
@@ -28,7 +30,7 @@ class StringTable(NamedTuple):
     kind has a row: the number of its shape, and the start and end offsets of its string in `blob`.
     """
 
-    blob: bytes
+    blob: bytearray
     shapes: Sequence[Operation]
     rows: "array[int]"
     kind: "array[int]"
@@ -46,18 +48,21 @@ class StringTable(NamedTuple):
             ]
         if not {str}.issuperset(map(type, strings)):
             return None
-        first: list[dict[str, int]] = [{} for _ in shapes]  # a kind is numbered by the index of its first operation
-        kind = array("q", map(dict.setdefault, map(first.__getitem__, interruptible(shape)), strings, count()))
-        parts = [
-            string if index == kind_number else ""
-            for kind_number, string, index in zip(interruptible(kind), strings, count())
-        ]
-        joined = "".join(parts)
-        ends = array("q", accumulate(map(len, parts if joined.isascii() else map(encode, parts)), initial=0))
-        check_deadline(len(kind))
-        rows = array("q", [0]) * (ROW * len(kind))
-        rows[SHAPE::ROW], rows[BEGIN::ROW], rows[END::ROW] = as_words(shape), ends[:-1], ends[1:]
-        return cls(encode(joined), shapes, rows, kind)
+        blob, rows, kind = bytearray(), filled(ROW * len(strings)), filled(len(strings))
+        _fill_rows(as_words(shape), strings, [{} for _ in shapes], blob, rows, kind)
+        return cls(blob, shapes, rows, kind)
+
+
+@cython.ccall
+def _fill_rows(shape: Words, strings: Object, first: Object, blob: Object, rows: Words, kind: Words) -> None:
+    """Number each kind by the index of its first operation, which `first[shape][string]` holds, and write its row."""
+    for index in interruptible(range(len(kind))):
+        string = strings[index]
+        kind[index] = first[shape[index]].setdefault(string, index)
+        if kind[index] == index:
+            rows[ROW * index + SHAPE], rows[ROW * index + BEGIN] = shape[index], len(blob)
+            blob += string.encode("utf-8", "surrogatepass")
+            rows[ROW * index + END] = len(blob)
 
 
 def _extract_string_columns(
