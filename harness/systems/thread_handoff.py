@@ -156,6 +156,8 @@ class ReplyTimer:
 
     async def wait(self, reply: Reply, deadline_s: float) -> Any:  # noqa: ANN401 - whatever the client returns
         """Return the reply's result, or raise its exception; `TimeoutError` at `deadline_s` on the loop's clock."""
+        if self._reply is not None:  # a custom workload may overlap the calls of one client
+            return await ReplyTimer().wait(reply, deadline_s)
         self._reply, self._deadline_s = reply, deadline_s
         if self._timer is None or deadline_s < self._timer.when():
             self._set_timer()

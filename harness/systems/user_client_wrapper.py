@@ -122,11 +122,19 @@ class UserClient:
             raise Indefinite("CancelledError: raised by the client itself") from error
         except (Definite, Indefinite, UsageError):
             raise
-        except self._definite as error:
-            raise Definite(_describe_error(error)) from error
-        except Exception as error:  # whatever it is, the operation may have happened
-            self._loops.record_error(error)
+        except Exception as error:
+            if self._is_definite(error):
+                raise Definite(_describe_error(error)) from error
+            self._loops.record_error(error)  # whatever it is, the operation may have happened
             raise Indefinite(_describe_error(error)) from error
+
+    def _is_definite(self, error: Exception) -> bool:
+        """Return whether the error is listed as definite. `OSError` does not include its subclass `TimeoutError`."""
+        is_timed_out = isinstance(error, TimeoutError)
+        return any(
+            isinstance(error, listed) and not (is_timed_out and issubclass(TimeoutError, listed))
+            for listed in self._definite
+        )
 
     async def _await(self, operation: str, call: Callable[[], Awaitable[object]], deadline_s: float) -> object:
         """Return the result of a coroutine, which runs on the client's loop, and record whether it blocked the loop.

@@ -120,6 +120,43 @@ def outcome(operation, *arguments, limit_s=LONG_S):
 # -- what answers mean -------------------------------------------------------------------------------------------------
 
 
+class ConnectTimeoutError(TimeoutError):
+    pass
+
+
+@pytest.mark.parametrize("listed", [OSError, TimeoutError, Exception])
+def test_a_timeout_is_definite_only_if_its_own_subclass_is_listed(listed):
+    class TimingOut(Register):
+        def receive(self):
+            raise TimeoutError("no reply")
+
+        def connect(self):
+            raise ConnectTimeoutError("no connection")
+
+    async def main(operation):
+        client = UserClient(TimingOut, LONG_S, (listed, ConnectTimeoutError))
+        await client.open()
+        client.timeout_s = AT_ONCE_S if "hang" in operation else LONG_S
+        try:
+            return (await called(client, operation)).partition(":")[0]
+        finally:
+            client.close()
+
+    outcomes = [asyncio.run(main(operation)) for operation in ("hang_politely", "receive", "connect")]
+    assert outcomes == ["Indefinite", "Indefinite", "Definite"]
+
+
+def test_overlapping_calls_of_one_client_each_time_out():
+    async def main():
+        client = UserClient(Register, LONG_S)
+        await client.open()
+        client.timeout_s = AT_ONCE_S
+        calls = called(client, "hang_politely"), called(client, "hang_politely")
+        return await asyncio.wait_for(asyncio.gather(*calls), LONG_S)
+
+    assert asyncio.run(main()) == ["Indefinite: timed out"] * 2
+
+
 def test_methods_may_block_or_be_coroutines():
     result, client = outcome("read", 3)
     assert result == 3
