@@ -74,7 +74,7 @@ def check(
     model = models.get(model) if isinstance(model, str) else model
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
-    meter = meter or Meter(budget, clock)
+    owns_meter, meter = meter is None, meter or Meter(budget, clock)
     try:
         with interruptible_by(meter):
             history = _to_history(history)
@@ -82,7 +82,8 @@ def check(
     except BudgetExceededError as error:
         return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
     finally:
-        advise_if_slow(meter.seconds)
+        if owns_meter:  # otherwise this is only a part of the caller's work
+            advise_if_slow(meter.seconds, has_timed_out=meter.seconds_left == 0)
 
 
 def _check_with_model(

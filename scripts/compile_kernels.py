@@ -1,7 +1,5 @@
 """Compile the checker's kernels with Cython, into one abi3 extension module for each algorithm.
 
-python scripts/compile_kernels.py [DIRECTORY]
-
 The default directory is the one from which a checkout loads them. Modules that are up to date there are not compiled
 again. The environment variables CC and CFLAGS choose the C compiler and add options. If compiling fails, this only
 warns, since the kernels also run as plain Python. SPLITBRAIN_COMPILE=require makes that an error, and
@@ -11,8 +9,10 @@ The C compiler can inline a function, or fold a constant, only within one module
 source files are joined into one file, after declarations of their types and constants.
 """
 
+import argparse
 import ast
 import os
+import platform
 import re
 import shlex
 import shutil
@@ -23,8 +23,10 @@ import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
+from importlib.metadata import version
 from pathlib import Path
 from types import ModuleType
+from zlib import crc32
 
 ROOT = Path(__file__).resolve().parent.parent
 IN_CHECKOUT = ROOT / "src" / "splitbrain" / "compiled"
@@ -139,7 +141,7 @@ def translate_to_c(name: str, source: str, directory: Path) -> Path:
     source_file.write_text(source)
     options.shared_utility_qualified_name = f"{PACKAGE}.{MEMORY_VIEWS}"
     if compile_single(str(source_file), options, f"{PACKAGE}.{name}").num_errors:
-        raise ValueError(f"Cython could not compile the kernels of {name}")
+        sys.exit(f"Cython found the errors above in {name}.pyx, which joins {', '.join(SOURCES[name])}")
     return c_file
 
 
@@ -153,18 +155,22 @@ def compile_c(c_file: Path) -> Path:
     return output
 
 
-def describe_build(source: str) -> str:
-    """Return everything on which an extension module depends."""
-    import Cython
-
-    tools = Cython.__version__, sysconfig.get_platform(), os.environ.get("CC"), os.environ.get("CFLAGS")
-    return f"# {tools} {DIRECTIVES} {FULLY_OPTIMIZED} {C_FLAGS}\n{source}"
+def describe_build(source: str, module: Path) -> str:
+    """Return everything on which an extension module depends, and its checksum."""
+    machine = (
+        version("cython"),
+        sysconfig.get_platform(),
+        platform.libc_ver(),
+        os.environ.get("CC"),
+        os.environ.get("CFLAGS"),
+    )
+    return f"# {crc32(module.read_bytes())} {machine} {DIRECTIVES} {FULLY_OPTIMIZED} {C_FLAGS}\n{source}"
 
 
 def is_up_to_date(name: str, source: str) -> bool:
-    """Return whether the checkout has this extension module, built from the same source with the same tools."""
-    record = IN_CHECKOUT / f"{name}.txt"
-    return (IN_CHECKOUT / (name + SUFFIX)).exists() and record.exists() and record.read_text() == describe_build(source)
+    """Return whether the checkout has this extension module, intact and built from the same source in the same way."""
+    module, record = IN_CHECKOUT / (name + SUFFIX), IN_CHECKOUT / f"{name}.txt"
+    return module.exists() and record.exists() and record.read_text() == describe_build(source, module)
 
 
 def install(name: str, module: Path, source: str, destination: Path) -> None:
@@ -172,7 +178,7 @@ def install(name: str, module: Path, source: str, destination: Path) -> None:
     destination.mkdir(exist_ok=True)
     Path(shutil.copy(module, destination / f"{name}.{os.getpid()}.tmp")).replace(destination / (name + SUFFIX))
     if destination == IN_CHECKOUT:
-        (destination / f"{name}.txt").write_text(describe_build(source))
+        (destination / f"{name}.txt").write_text(describe_build(source, module))
 
 
 def build(destination: Path) -> None:
@@ -195,12 +201,17 @@ def build(destination: Path) -> None:
 
 def main() -> None:
     """Compile as SPLITBRAIN_COMPILE says."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("directory", nargs="?", type=Path, default=IN_CHECKOUT)
+    destination = parser.parse_args().directory
     mode = os.environ.get("SPLITBRAIN_COMPILE", "")
     if mode not in ("", "require", "never"):
         sys.exit(f"SPLITBRAIN_COMPILE={mode}: expected require or never, or unset it to compile if possible")
     try:
         if mode != "never":
-            build(Path(sys.argv[1]) if len(sys.argv) > 1 else IN_CHECKOUT)
+            build(destination)
+    except ImportError as error:
+        sys.exit(f"{error}; run `make setup`, or `pip install --editable .` again")
     except (OSError, subprocess.SubprocessError) as error:
         message = f"the checker's kernels were not compiled, which takes a C compiler and Python's headers: {error}"
         if mode == "require":

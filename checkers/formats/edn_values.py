@@ -60,6 +60,8 @@ def _translate(texts: Sequence[str]) -> str:
     text = f"[{PLACEHOLDER.join(parts[::2])}]"
     if "null" in text or "NaN" in text or "Infinity" in text:
         raise ValueError("a symbol in EDN, but a literal in JSON")
+    if ":" in text:
+        raise ValueError("malformed in EDN, but part of an object in JSON")
     if max(map(len, texts), default=0) > MAX_DIGITS and re.search(rf"[ ,\[({{][\w.+-]{{{MAX_DIGITS + 1}}}", text):
         raise ValueError("a number that is too long")
     text = text.replace("nil", "null").replace(" ", ",")

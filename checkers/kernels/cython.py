@@ -21,6 +21,11 @@ def ccall(function: Definition) -> Definition:
     return find_compiled(function)
 
 
+def boundscheck(_: bool) -> Callable[[Definition], Definition]:
+    """Mark a function of the search that checks its indexes, as those that first read a history do."""
+    return cfunc
+
+
 def cclass(record: Definition) -> Definition:
     """Mark a dataclass whose fields kernels access.
 

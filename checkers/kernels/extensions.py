@@ -46,10 +46,15 @@ def compute_checksum(modules: list[str]) -> int:
     return crc32(b"".join(source_path(module).read_bytes() for module in modules))
 
 
+def are_switched_off() -> bool:
+    """Return whether the user wants the kernels to run as plain Python."""
+    return os.environ.get("SPLITBRAIN_KERNELS") == "python"
+
+
 @cache
 def load_extension(algorithm: str) -> ModuleType | None:
-    """Return the extension module, or None if it is missing, damaged, switched off or older than its sources."""
-    if os.environ.get("SPLITBRAIN_KERNELS") == "python":
+    """Return the extension module, or None if it cannot be imported, is switched off or is older than its sources."""
+    if are_switched_off():
         return None
     try:
         extension = import_module(f"{PACKAGE}.{algorithm}")

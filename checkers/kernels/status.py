@@ -1,14 +1,15 @@
 """Tell users whether the kernels are compiled, and how to get the compiled ones."""
 
-from functools import cache
-
-from splitbrain.checkers.kernels.extensions import SOURCES, is_compiled
+from splitbrain.checkers.kernels.extensions import SOURCES, are_switched_off, is_compiled
 
 HOW_TO_COMPILE = (
-    "apt-get install gcc python3-dev, then make setup in a checkout, "
-    "or install splitbrain again with pip's --force-reinstall --no-cache-dir"
+    "run `apt-get install gcc python3-dev`, and then in a checkout of splitbrain either `make setup` or "
+    "`SPLITBRAIN_COMPILE=require pip install --force-reinstall --no-deps .`"
 )
 SLOW_CHECK_S = 2.0
+
+advice_given: list[str] = []
+"""The advice that this process has logged, if any."""
 
 
 def find_uncompiled() -> list[str]:
@@ -16,17 +17,25 @@ def find_uncompiled() -> list[str]:
     return [algorithm for algorithm in SOURCES if not is_compiled(algorithm)]
 
 
-def advise_if_slow(seconds: float) -> None:
-    """Say how to compile the kernels if they are not compiled, and a check has taken long."""
-    if seconds > SLOW_CHECK_S and find_uncompiled():
-        _advise_once()
+def explain_uncompiled() -> tuple[str, str] | None:
+    """Return why kernels run as plain Python and what to do about it, or None if all are compiled."""
+    if are_switched_off():
+        return "switched off by SPLITBRAIN_KERNELS=python", "unset SPLITBRAIN_KERNELS"
+    uncompiled = find_uncompiled()
+    if not uncompiled:
+        return None
+    which = "" if len(uncompiled) == len(SOURCES) else f" ({', '.join(uncompiled)})"
+    return f"missing or out of date{which}", HOW_TO_COMPILE
 
 
-@cache
-def _advise_once() -> None:
-    """Log the advice. Unless the program has configured logging, that prints it to standard error."""
-    import logging  # slow to import
+def advise_if_slow(seconds: float, has_timed_out: bool = False) -> None:
+    """After a slow check in plain Python, log how to compile the kernels, once per process.
 
-    logging.getLogger("splitbrain").warning(
-        "note: the checker's kernels are not compiled, which can make it many times slower; %s", HOW_TO_COMPILE
-    )
+    Unless the program has configured logging, that prints the advice to standard error.
+    """
+    if (seconds > SLOW_CHECK_S or has_timed_out) and not advice_given and (explanation := explain_uncompiled()):
+        import logging  # slow to import
+
+        cause, remedy = explanation
+        advice_given.append(f"note: checking is much faster with compiled kernels, which are {cause}; {remedy}")
+        logging.getLogger("splitbrain").warning(advice_given[0])

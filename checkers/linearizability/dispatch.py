@@ -136,8 +136,8 @@ def _run_wing_gong(problem: Problem) -> Decision | None:
 
 def _is_walk_worthwhile(problem: Problem) -> bool:
     """Return whether trying the order of completions is quicker than setting up a search or than running it."""
-    is_search_fast = is_compiled("search") and problem.model.normalizer is None
-    return len(problem.history) <= MAX_WALKED_BEFORE_SEARCH or not is_search_fast
+    is_short = len(problem.history) <= MAX_WALKED_BEFORE_SEARCH
+    return is_short or problem.model.normalizer is not None or not is_compiled("search")
 
 
 def _is_concurrent_register(problem: Problem) -> bool:
@@ -260,24 +260,30 @@ class KeyDecisions:
         history, model, meter = self._history, self._model, self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
-        if model.splits_keys and len(history.columns.keys) > 1 and not model.appends:
-            return None
-        if not is_compiled("search"):
+        has_strings = bool(model.splits_keys and model.appends)
+        is_search_first = not self._is_split and (
+            self._engine == "search" or _choose_first_engine(Problem(history, model, meter)) is SEARCH
+        )
+        if not ((has_strings or is_search_first) and is_compiled("search")):
             return None
         from splitbrain.checkers.linearizability.search import engine
 
         def precheck(key: int, check_parts: bool) -> Decision | None:
             return run_precheck(self._get_key_history(key), model, meter, check_parts)
 
-        if model.splits_keys and model.appends:
-            string_search = engine.create_string_search(history, model, meter, precheck)
-            if string_search is not None:
-                return string_search
-            if len(history.columns.keys) > 1:
-                return None
-        if self._engine == "auto" and _choose_first_engine(Problem(history, model, meter)) is not SEARCH:
-            return None
-        return engine.try_create_search(history, model, meter, precheck)
+        if has_strings and (string_search := engine.create_string_search(history, model, meter, precheck)):
+            return string_search
+        return engine.try_create_search(history, model, meter, precheck) if is_search_first else None
+
+    @property
+    def _is_split(self) -> bool:
+        """Whether there are several keys that are checked separately."""
+        return self._model.splits_keys and len(self._history.columns.keys) > 1
+
+    @property
+    def _why_searched(self) -> str:
+        """Why the shared search was chosen."""
+        return SEARCH.why if is_automatic(self._engine) else WING_GONG.why
 
     @cached_property
     def split(self) -> KeySplit:
@@ -286,8 +292,7 @@ class KeyDecisions:
 
     def _get_key_history(self, key: int) -> History:
         """Return the history of key number `key`, or the whole history if it is not checked key by key."""
-        is_split = self._model.splits_keys and len(self._history.columns.keys) > 1
-        return self.split.part(key, lazily=True) if is_split else self._history
+        return self.split.part(key, lazily=True) if self._is_split else self._history
 
     def decide_leading_keys(self, min_keys: int) -> tuple[int, Decision] | None:
         """Return how many leading keys the shared search has linearized, and their concatenated witnesses.
@@ -303,7 +308,7 @@ class KeyDecisions:
         if keys < min_keys or self._must_confirm_first(search):
             return None
         order = gather(self.split.places(0, keys), search.layout.concatenate_witnesses(keys))
-        return keys, Decision(Answer.LINEARIZABLE, search.name, SEARCH.why, order=order)
+        return keys, Decision(Answer.LINEARIZABLE, search.name, self._why_searched, order=order)
 
     @property
     def answer(self) -> Answer:
@@ -333,7 +338,7 @@ class KeyDecisions:
         urgent = [search.layout.scalars.key] if self._must_confirm_first(search) else []
         for key in dict.fromkeys([*urgent, *range(first, search.keys)]):
             decision = search.decide_key(key, self._meter)
-            yield self._get_key_history(key), replace(decision, why=decision.why or SEARCH.why)
+            yield self._get_key_history(key), replace(decision, why=decision.why or self._why_searched)
 
     def _must_confirm_first(self, search: "FrontierSearch") -> bool:
         """Return whether a key is rejected, and replaying the keys before it might leave no time to confirm that."""

@@ -25,6 +25,7 @@ from splitbrain.checkers.formats.open_file import STANDARD_INPUT, resolve_histor
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck
 from splitbrain.checkers.inference.parse_init_option import InitialValue, parse_initial_value
+from splitbrain.checkers.kernels.status import advise_if_slow
 from splitbrain.checkers.result import Isolation
 from splitbrain.harness.commands import history_format_flags as flags
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
@@ -165,7 +166,7 @@ def check_command(
             )
             for path in paths
         ]
-        results = _check_all(requests)
+        results = _check_and_advise(requests)
     except (ModelError, OSError) as error:  # a model or file that does not fit is bad input
         raise UsageError(_describe_error(error)) from error
     raise Exit(_report_results(results, graph, as_json).exit_code)
@@ -210,6 +211,18 @@ def _require_writable(graph: Path | None) -> None:
     """Raise UsageError unless `--graph` names a file in an existing directory, before any history is checked."""
     if graph is not None and (graph.is_dir() or not graph.parent.is_dir()):
         raise UsageError(f"--graph {graph}: expected a file in an existing directory")
+
+
+def _check_and_advise(requests: Sequence[FileCheck]) -> list[FileResult]:
+    """Check the files. If that is slow in plain Python, say how to compile the kernels, also when interrupted."""
+    start = time.perf_counter()
+    try:
+        results = _check_all(requests)
+    finally:
+        advise_if_slow(time.perf_counter() - start)
+    limit_s = requests[0].budget.seconds
+    advise_if_slow(0, has_timed_out=limit_s is not None and any(result.seconds >= limit_s for result in results))
+    return results
 
 
 def _check_all(requests: Sequence[FileCheck]) -> list[FileResult]:

@@ -19,7 +19,7 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.checkers.kernels.status import HOW_TO_COMPILE, find_uncompiled
+from splitbrain.checkers.kernels.status import HOW_TO_COMPILE, explain_uncompiled
 from splitbrain.harness.agent import fault_layers
 from splitbrain.harness.agent.faketime import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag
@@ -125,8 +125,8 @@ def _probe_package(name: str) -> str:
 
 
 def _probe_kernels() -> str:
-    if find_uncompiled():
-        raise Missing("missing or out of date, so the checker runs as plain Python")
+    if explanation := explain_uncompiled():
+        raise Missing(*explanation)
     return "loaded"
 
 

@@ -2,9 +2,9 @@
 
     PYTHONPATH=tests python -m support.fuzz_kernels --count 100000
 
-Most histories are those of `support.fuzz`, decided by the automatic choice of engine and by the search. One in five is
-widened to more than 64 open operations, so that the search's masks take several words. The others are longer
-histories of queues and stacks, and transactions, for which the two forms are only compared with each other.
+Most histories are those of `support.fuzz`, decided by the automatic choice of engine, by the search, and by the search
+with a small budget. Some are widened to up to 130 open operations, so that the search's masks take several words. The
+others are longer histories of queues and stacks, and transactions, for which the forms are compared with each other.
 """
 
 import argparse
@@ -64,6 +64,9 @@ def judge(seed):
     wide = widen(history, model, width) if seed % 10 < 2 else None
     for engine in ("auto", "search"):
         assert decide(wide or history, model, engine) == expected, f"seed {seed}, {model.name}, {engine}"
+    budget = random.choice([Budget(steps=random.randrange(30)), Budget(bytes=random.randrange(200_000))])
+    limited = {decision.answer for _, decision in KeyDecisions(wide or history, model, "search", Meter(budget))}
+    assert Answer.OUT_OF_BUDGET in limited or (Answer.NOT_LINEARIZABLE not in limited) == expected, f"seed {seed}"
     return "more than 64 open operations" if wide and width > 64 else "others", expected
 
 
@@ -71,9 +74,10 @@ def compare(seeds):
     """Return how many histories there were of each sort. Raises AssertionError for a mismatch."""
     assert not find_uncompiled(), "the kernels are not compiled: run make setup"
     compiled = [*map(judge, seeds)]
-    with uncompiled():
-        for seed, outcome in zip(seeds, compiled, strict=True):
-            assert judge(seed) == outcome, f"seed {seed}"
+    for same_engines in (False, True):
+        with uncompiled(same_engines):
+            for seed, outcome in zip(seeds, compiled, strict=True):
+                assert judge(seed) == outcome, f"seed {seed}"
     return Counter(sort for sort, _ in compiled)
 
 

@@ -9,7 +9,7 @@ from importlib import import_module, reload
 import pytest
 
 from splitbrain import checkers
-from splitbrain.checkers.kernels import extensions
+from splitbrain.checkers.kernels import extensions, status
 
 
 @cache
@@ -33,10 +33,15 @@ def list_replacements():
 
 
 @contextmanager
-def uncompiled():
-    """Within the block, the checker works as it does where there was no C compiler."""
+def uncompiled(same_engines=False):
+    """Within the block, the checker works as it does where there was no C compiler.
+
+    With `same_engines`, it still chooses the engines that suit compiled kernels, whose indexes Python then checks.
+    """
     with pytest.MonkeyPatch.context() as patch:
         for module, name, source in list_replacements():
             patch.setattr(module, name, source)
-        patch.setattr(extensions, "load_extension", lambda _: None)
+        patch.setattr(status, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
+        if not same_engines:
+            patch.setattr(extensions, "load_extension", lambda _: None)
         yield

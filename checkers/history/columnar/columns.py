@@ -130,7 +130,8 @@ class Columns:
         """Return the columns of a prefix, given its operations and the code of its `last` event."""
         events, key = self.events[: self.events.index(last) + 1], self.key[: len(operations)]
         kinds = self._compute_kinds_of_prefix(operations, events) if self.has_kinds else None
-        return Columns(operations, self.keys, key, events, kinds)
+        keys = self.keys[: max(key, default=-1) + 1]  # they are numbered in order of their first calls
+        return Columns(operations, keys, key, events, kinds)
 
     def _compute_kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
         """Return the kinds of a prefix's operations. Those pending at its end count as indeterminate."""

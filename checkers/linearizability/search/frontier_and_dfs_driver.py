@@ -1,7 +1,7 @@
 """Schedule the passes of the frontier search, and serve the requests of a paused pass.
 
-The scheduler computes the transitions that the kernel asks for, grows its arrays, and reads the clock. There are two
-kinds of passes:
+The scheduler grows the kernel's arrays, reads the clock, and is called back for each new transition of a model. There
+are two kinds of passes:
 
 - A beam pass keeps only the most promising configurations. A survivor is a linearization.
 - A full pass keeps all configurations, and is exact.

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.kernels.words import WORD_BYTES
-from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import load_history, search_keys
+from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import advance_key, load_history, search_keys
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,
     SLOT_BITS,
@@ -60,7 +60,7 @@ class Layout:
         self._sizes = sizes = Sizes(kinds, count, events, keys, classes, min(count, SLOT_BITS), capacity)
         if max_bytes is not None:
             require_memory(self.state_bytes + count_words(sizes) * WORD_BYTES, max_bytes)
-        self.scalars = scalars = Scalars(*sizes)
+        self.scalars = scalars = Scalars(keys, sizes.slots, capacity)
         scalars.has_string_states = isinstance(source, StringStates)
         scalars.has_vector_states = isinstance(source, VectorStates)
         scalars.initial = FIRST if scalars.has_vector_states else 0
@@ -82,8 +82,7 @@ class Layout:
 
     def skip_key(self) -> None:
         """Abandon the current key, and continue with the next."""
-        self.scalars.key += 1
-        self.scalars.key_begun = 0
+        advance_key(self._search)
 
     def start_pass(self, width: int, steps_per_event: int, saves_writes: int = False) -> None:
         """Begin another pass over the current key.

@@ -172,7 +172,9 @@ def test_every_unusual_token(template):
         assert_same_values([template % token])
 
 
-@pytest.mark.parametrize("text", ["(1 2}", "{1 2)", "[1 2)", "#{1]", "#{1 1}", "{1 1 1 2}", "{1}", "#(1)", "#[1]"])
+@pytest.mark.parametrize(
+    "text", ["(1 2}", "{1 2)", "[1 2)", "#{1]", "#{1 1}", "{1 1 1 2}", "{1}", "#(1)", "#[1]", '[(1] "end":[2}]']
+)
 def test_malformed_collections_are_rejected(text):
     with pytest.raises(EdnError):
         edn_values.parse_values(["1", text])

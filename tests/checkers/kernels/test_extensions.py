@@ -71,7 +71,7 @@ def test_kernels_are_not_used_after_their_source_or_one_of_their_constants_has_c
 
 
 @pytest.mark.slow
-def test_damaged_or_missing_kernels_run_as_plain_python(package):
+def test_empty_or_missing_kernels_run_as_plain_python(package):
     (package / "compiled" / "search.abi3.so").write_bytes(b"")
     assert report(package) == ["invalid", "search"]
     (package / "compiled" / "memory_views.abi3.so").unlink()
@@ -83,26 +83,55 @@ def test_the_compiled_kernels_can_be_switched_off(package):
     assert report(package, SPLITBRAIN_KERNELS="python") == ["invalid", *SOURCES]
 
 
+@pytest.fixture(autouse=True)
+def no_advice_yet(monkeypatch):
+    monkeypatch.setattr(status, "advice_given", [])
+
+
 def check_for(seconds):
     """Run a check that takes that long by its own clock."""
     clock = chain([0], repeat(seconds)).__next__
     check([Operation(f="read", call_time=0, return_time=1)], "register", clock=clock)
 
 
-@pytest.mark.usefixtures("python_kernels")
-def test_a_slow_check_says_once_how_to_compile(caplog):
-    status._advise_once.cache_clear()
+def test_a_slow_check_says_once_how_to_compile(caplog, monkeypatch):
+    monkeypatch.setattr(status, "is_compiled", lambda algorithm: algorithm != "queue")
     check_for(1)
     assert not caplog.messages
     check_for(60)
     check_for(60)
-    (message,) = caplog.messages
-    assert "not compiled" in message
+    message = status.advice_given.pop()  # or pytest would print it
+    assert caplog.messages == [message]
+    assert "missing or out of date (queue)" in message
     assert "apt-get install gcc python3-dev" in message
 
 
 @pytest.mark.usefixtures("compiled_kernels")
 def test_a_compiled_check_gives_no_advice(caplog):
-    status._advise_once.cache_clear()
     check_for(60)
     assert not caplog.messages
+
+
+def run_uncompiled(*words, cwd):
+    environment = {**os.environ, "SPLITBRAIN_KERNELS": "python"}
+    command = [sys.executable, "-m", *words]
+    return subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=120)
+
+
+@pytest.mark.slow
+def test_the_command_advises_once_when_files_run_out_of_time(tmp_path):
+    files = [
+        shutil.copy(ROOT / "examples" / "transactions" / "write-skew.edn", tmp_path / f"{n}.edn") for n in range(3)
+    ]
+    done = run_uncompiled("splitbrain", "check", *files, "--time-limit", "0.000001", cwd=tmp_path)
+    assert done.stderr.count("unset SPLITBRAIN_KERNELS") == 1
+
+
+@pytest.mark.slow
+def test_pytest_shows_the_advice_although_the_test_passes(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "import itertools, splitbrain\n"
+        "def test_it(): splitbrain.check([], 'register', clock=itertools.count(0, 60).__next__)\n"
+    )
+    done = run_uncompiled("pytest", cwd=tmp_path)
+    assert (done.returncode, done.stdout.count("unset SPLITBRAIN_KERNELS")) == (0, 1)

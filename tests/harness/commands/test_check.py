@@ -178,7 +178,7 @@ def test_a_mistake_in_a_file_is_one_line_with_its_place(name: str, tmp_path: Pat
 def test_the_engine_is_named_with_its_reason(good: Path, bad: Path) -> None:
     assert run(good).stdout.splitlines()[0] == "engine: walk, since the order of completions decides it"
     assert run(bad).stdout.splitlines()[0] == "engine: walk, since the order of completions decides it"
-    assert "engine: search, since it was requested" in run(good, "--engine", "search").stdout
+    assert "search, since it was requested" in run(good, "--engine", "search").stdout
 
 
 def test_a_violation_is_drawn_and_a_valid_history_is_not(good: Path, bad: Path, tmp_path: Path) -> None:

@@ -58,6 +58,7 @@ class DfsArrays:
 
 
 @cython.ccall
+@cython.boundscheck(True)
 def build_event_list(dfs: DfsArrays, newest: Words) -> None:
     """Build the linked list of events and the classes of indeterminate operations. `newest` is -1 for each kind."""
     for event in range(len(dfs.events)):

@@ -29,6 +29,7 @@ FIRST_PASS_STEPS, FIRST_PASS_STRING_STEPS = 1, 4  # per event, for a pass withou
 
 
 @cython.ccall
+@cython.boundscheck(True)
 def load_history(search: Search, flags: Words, footprints: Words, kind: Words, key: Words, events: Words) -> None:
     """Copy the flags and footprint of each kind, the kind and key of each operation, and the events into `search`.
 
@@ -44,6 +45,7 @@ def load_history(search: Search, flags: Words, footprints: Words, kind: Words, k
 
 
 @cython.cfunc
+@cython.boundscheck(True)
 def group_by_key(search: Search, kind: Words, key: Words, events: Words) -> None:
     """Group operations and events by key, the smallest key first."""
     keys = search.scalars.keys
@@ -79,6 +81,7 @@ def group_by_key(search: Search, kind: Words, key: Words, events: Words) -> None
 
 
 @cython.cfunc
+@cython.boundscheck(True)
 def rank_keys(rank: Words, sizes: Words, key: Words, keys: Word) -> None:
     """Write the rank of each key by its number of operations. Ties are broken by the first call.
 
@@ -114,9 +117,18 @@ def search_keys(search: Search) -> Word:
         if status != FINISHED:
             return status
         write_linearization(search)
-        scalars.key += 1
-        scalars.key_begun = 0
+        advance_key(search)
     return FINISHED
+
+
+@cython.ccall
+def advance_key(search: Search) -> None:
+    """Go on to the next key. The configurations of this one mean nothing there, since it has another trie."""
+    scalars = search.scalars
+    scalars.key += 1
+    scalars.key_begun = scalars.event = scalars.worklist_size = scalars.max_frontier_size = 0
+    if scalars.key < scalars.keys:
+        scalars.event_count = search.first_event[scalars.key + 1] - search.first_event[scalars.key]
 
 
 @cython.cfunc
@@ -140,6 +152,7 @@ def begin_key(search: Search) -> Word:
 
 
 @cython.cfunc
+@cython.boundscheck(True)
 def build_trie(search: Search) -> Bool:
     """Build a trie of the strings that the key's reads returned, and look up its writes. Return false if full."""
     rows = search.rows
@@ -161,6 +174,7 @@ def build_trie(search: Search) -> Bool:
 
 
 @cython.cfunc
+@cython.boundscheck(True)
 def classify_operations(search: Search) -> None:
     """Select the relevant events, and determine the deadline or the crash class of each operation."""
     scalars = search.scalars

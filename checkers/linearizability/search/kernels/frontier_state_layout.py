@@ -17,7 +17,7 @@ TRIE_WORDS = 4  # of one node
 
 
 class Sizes(NamedTuple):
-    """The sizes of the arrays, which are also the first scalars."""
+    """The sizes of the arrays."""
 
     kinds: int
     operations: int
@@ -34,11 +34,7 @@ class Scalars:
     """The scalars of a search."""
 
     # sizes, as in `Sizes`
-    kinds: Word
-    operations: Word
-    all_events: Word
     keys: Word
-    max_classes: Word
     slots: Word
     capacity: Word
     # constants

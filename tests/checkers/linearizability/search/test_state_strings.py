@@ -172,3 +172,26 @@ def test_each_operation_finds_its_text_in_the_blob() -> None:
     spans = [texts.rows[ROW * kind + BEGIN : ROW * kind + END + 1] for kind in texts.kind]
     assert [texts.blob[begin:end] for begin, end in spans] == [encode(text) for text in said]
     assert texts.kind[0] == texts.kind[3]
+
+
+@pytest.mark.usefixtures("both_kernels")
+def test_a_budget_may_end_between_two_keys():
+    first = [
+        operation(f, text, 2 * n, 2 * n + 1, key="a")
+        for n, (f, text) in enumerate([("append", "x"), ("get", "x"), ("append", "w")])
+    ]
+    for text in ("z" * 40_000, "\u00e9" * 9):  # the trie has to grow; a node of the first key is half a character
+        second = [operation("get" if n else "put", text, 10 + 2 * n, 11 + 2 * n, key="b") for n in range(5)]
+        history = History.of_operations([*first, *second])
+        for budget in (Budget(bytes=10**6), *(Budget(steps=steps) for steps in range(6))):
+            decision = search(history).decide(Meter(budget))
+            assert decision.answer is not Answer.NOT_LINEARIZABLE
+            assert {*decision.states} <= {"", "x", UNSEEN, text}
+
+
+@pytest.mark.usefixtures("both_kernels")
+def test_a_prefix_has_only_the_keys_that_it_uses():
+    appends = [operation("append", "x", 2 * n, 2 * n + 1, key="a") for n in range(100)]
+    prefix = History.of_operations([*appends, operation("put", "y", 300, 301, key="b")]).prefix(99)
+    assert prefix.columns.keys == ["a"]
+    assert check(prefix, "kv").verdict == "valid"
