@@ -101,8 +101,7 @@ def list_cases(etcd_folder: Path | None, kv_folder: Path | None) -> Iterator[Cas
     for clients in (10, 50):
         yield Case(f"unique/{clients}-clients", "cas-register", generated(unique, clients), initial="0")
     for option, limit in (("time-limit", "3"), ("memory-limit", "100000000")):
-        options = ("--engine", "search", f"--{option}", limit)  # otherwise a rule refutes it without a search
-        yield Case(f"memory/{option}", "counter", generated(exploding_counter), options=options)
+        yield Case(f"memory/{option}", "counter", generated(exploding_counter), options=(f"--{option}", limit))
 
 
 def generated(generate: Callable[..., Histories], *arguments: object) -> Callable[[Path], dict[Path, Verdicts]]:
@@ -224,9 +223,10 @@ def unique(clients: int) -> Histories:
 
 def exploding_counter() -> Histories:
     """Yield a history whose search ends only at a limit. The command's time and memory show how well that is kept."""
-    adds = [Operation(f="add", value=2**n, process=n, call_time=0, return_time=10**7 + n) for n in range(50)]
+    # No sum of even numbers is odd, but no rule of the model knows that.
+    adds = [Operation(f="add", value=2 << n, process=n, call_time=0, return_time=10**7 + n) for n in range(50)]
     reads = [
-        Operation(f="read", result=-1 if n == 0 else 0, process=100, call_time=10 * n, return_time=10 * n + 5)
+        Operation(f="read", result=2**40 + 1, process=100, call_time=10 * n, return_time=10 * n + 5)
         for n in range(100_000)
     ]
-    yield [*adds, *reads], INVALID | UNKNOWN
+    yield [*adds, *reads], UNKNOWN

@@ -36,10 +36,10 @@ def scan_table(history: History) -> Table | None:
         texts.text, texts.starts, recording.code, recording.process, recording.value, operations.calls, operations.ends
     )
     count = len(history)
-    steps, values = json_scan.measure_transactions(recorded)
+    steps, values, longest = json_scan.measure_transactions(recorded)
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
     table = Table(True, 0, history.columns.events, *map(filled, sizes))
-    steps = json_scan.scan_transactions(recorded, table)
+    steps = json_scan.scan_transactions(recorded, table, longest)
     if steps == NONE:
         return None
     table.process, _ = renumber(memoryview(table.process))

@@ -50,13 +50,17 @@ class Transactions:
     def _infer_dependencies(self) -> Dependencies:
         """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
         table, versions = self.table, self.versions
-        edges = Dependencies(*(filled(_EDGES_PER_STEP * len(table.key)) for _ in range(3)))
+        columns = [filled(_EDGES_PER_STEP * len(table.key)) for _ in range(3)]
+        edges = Dependencies(*columns)
         first_reader = filled(table.keys, NONE)
         count = read_flaws_and_dependencies.infer_from_reads(table, versions, edges, first_reader)
         count = read_flaws_and_dependencies.infer_from_unordered_writes(table, versions, edges, first_reader, count)
         if not table.are_lists:
             count = read_flaws_and_dependencies.infer_from_overwrites(table, versions, edges, count)
-        return Dependencies(edges.before[:count], edges.after[:count], edges.kind[:count])
+        del edges  # an array cannot shrink while there is a view of it
+        for column in columns:
+            del column[count:]
+        return Dependencies(*columns)
 
     def _require_unique(self, first: int, second: int) -> None:
         """Raise ModelError about two steps that write the same value to a key, unless they are NONE."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.history.columnar.codes import INFO, KIND_BITS, OK, TYPE
 from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bytes, HalfWords, Word, Words, filled
+from splitbrain.checkers.kernels.words import Bool, Bytes, HalfWords, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 OPEN, CLOSE, COMMA, QUOTE, BACKSLASH, SPACE, ZERO, NINE, LETTER_N = b'[],"\\ 09n'
@@ -36,19 +36,42 @@ class RecordedColumns:
 
 
 @cython.ccall
-def measure_transactions(recorded: RecordedColumns) -> tuple[Word, Word]:
-    """Return upper bounds for the steps and the values that `scan_transactions` writes."""
-    brackets = commas = 0
-    for byte in recorded.text:
-        brackets += 1 if byte == OPEN else 0
-        commas += 1 if byte == COMMA else 0
-    return brackets, commas
+def measure_transactions(recorded: RecordedColumns) -> tuple[Word, Word, Word]:
+    """Return upper bounds for the steps and the values that `scan_transactions` writes, and for the steps of one."""
+    steps = values = longest = 0
+    for transaction in range(len(recorded.calls)):
+        call, end = recorded.calls[transaction], recorded.ends[transaction]
+        call_steps, call_values = measure_event(recorded, call)
+        is_ok: Bool = end >= 0 and recorded.code[end] & TYPE == OK
+        reply_steps, reply_values = measure_event(recorded, end if is_ok else call)
+        steps += max(call_steps, reply_steps)
+        values += max(call_values, reply_values)
+        longest = max(longest, call_steps, reply_steps)
+    return steps, values, longest
+
+
+@cython.cfunc
+def measure_event(recorded: RecordedColumns, event: Word) -> tuple[Word, Word]:
+    """Return upper bounds for the steps and the values in the text of an event."""
+    number = recorded.value[event] >> KIND_BITS
+    offset, steps, commas, depth = recorded.starts[number], 0, 0, 0
+    is_in_string: Bool = False
+    while offset < recorded.starts[number + 1]:
+        byte = recorded.text[offset]
+        offset += 2 if byte == BACKSLASH else 1
+        if byte == QUOTE:
+            is_in_string = not is_in_string
+        elif not is_in_string:
+            depth += 1 if byte == OPEN else -1 if byte == CLOSE else 0
+            steps += 1 if byte == OPEN and depth == 2 else 0
+            commas += 1 if byte == COMMA and depth > 2 else 0
+    return steps, steps + commas
 
 
 @cython.ccall
-def scan_transactions(recorded: RecordedColumns, table: Table) -> Word:
+def scan_transactions(recorded: RecordedColumns, table: Table, longest: Word) -> Word:
     """Fill the table, and return the number of steps, or NONE to give up. Keys and processes are not yet numbered."""
-    keys, elements = filled(len(table.key)), filled(len(table.key))  # of the steps of the current call
+    keys, elements = filled(longest), filled(longest)  # of the steps of the current call
     count = requested_count = 0
     for transaction in range(len(recorded.calls)):
         call, end, first = recorded.calls[transaction], recorded.ends[transaction], count

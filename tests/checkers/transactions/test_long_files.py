@@ -56,6 +56,7 @@ def answer(history):
         ('[[":append","x","a"], ["r","x",null]]', '[ [":append", "x", "a"], ["read", "x", ["a"]] ]', True),
         ('[["append", "1", 1], ["r", 1, [999999]]]', None, True),
         ("[]", None, True),
+        ('[["append", "]],", "]]"], ["append", "]],", "["], ["r", "]],", ["]]", "["]]]', None, True),
         ('[["append", "x", 1], ["r", "\\u0078", []]]', None, False),
         ('[["append", "a long key", 1], ["r", "a long kez", []]]', None, False),
         ('[["append", "x", 0], ["r", "x", [18446744073709551616]]]', None, False),
