@@ -51,7 +51,7 @@ class LazyEdnTable(LazyJsonTable):
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(source, limits)
         self._object_codes: dict[Code, Code] = {}  # from the code of a NO_JSON_FORM to the code of its value
-        super().codes([None])  # `json_scan` takes NONE_CODE for the number of a text
+        super().codes([None])  # `json_scan` treats NONE_CODE as the number of a text
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Like `LazyJsonTable.codes`, but nil keeps NONE_CODE, by which a recording recognizes a missing argument."""

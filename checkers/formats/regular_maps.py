@@ -113,7 +113,7 @@ class _BlockParser:
                     self._other_fields += (field.text,)
 
     def _match_maps(self, text: str, position: int) -> list[re.Match[str]]:
-        """Return the consecutive regular maps at this position, or none if the general parser must go on."""
+        """Return the consecutive regular maps at this position, or none if the general parser must continue."""
         if self._is_malformed or self._fields.are_operations is not False or not self.reader.is_between_forms:
             return []
         matches = _compile_map(self._other_fields).finditer(text, position)

@@ -47,7 +47,7 @@ class ClientThread:
         self._is_running = False
 
     def submit(self, call: Callable[[], object]) -> Future[Any]:
-        """Queue the call, and return a future for its result. The call is made even if nobody waits for it any more."""
+        """Queue the call, and return a future for its result. It is made even if the caller stops waiting."""
         future: Future[Any] = Future()
         future.set_running_or_notify_cancel()
         self.start(call, future)

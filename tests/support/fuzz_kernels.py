@@ -8,6 +8,7 @@ others are longer histories of queues and stacks, and transactions, for which th
 """
 
 import argparse
+import sys
 from collections import Counter
 from random import Random
 
@@ -87,7 +88,11 @@ def main():
     options.add_argument("--seed", type=int, default=0)
     given = options.parse_args()
     seeds = range(given.seed, given.seed + given.count)
-    sorts = sum((compare(seeds[start : start + BATCH]) for start in range(0, len(seeds), BATCH)), Counter())
+    sorts = Counter()
+    for start in range(0, len(seeds), BATCH):
+        sorts += compare(seeds[start : start + BATCH])
+        print(f"\r{sorts.total()} of {given.count}", end="", file=sys.stderr, flush=True)
+    print(file=sys.stderr)
     print(f"{given.count} histories from seed {given.seed} on: no mismatch {dict(sorts)}")
 
 
