@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -16,6 +16,15 @@ class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
 
 class Indefinite(Exception):  # noqa: N818
     """The outcome is indeterminate: the operation may have taken effect, may do so later, or never."""
+
+
+def is_listed_as_definite(error: BaseException, definite: Iterable[type[BaseException]]) -> bool:
+    """Return whether the user's list of exceptions says that the operation did not take effect.
+
+    A timeout proves nothing, although `TimeoutError` is an `OSError`. Only a listed subclass of it counts.
+    """
+    is_timeout = isinstance(error, TimeoutError)
+    return any(isinstance(error, cls) and not (is_timeout and issubclass(TimeoutError, cls)) for cls in definite)
 
 
 ANSWERS = frozenset({"mismatch", "refused"})

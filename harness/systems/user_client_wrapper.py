@@ -19,7 +19,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.abort_on_adapter_bug import NO_CLIENT, EarlyErrorDetector
-from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned, is_listed_as_definite
 from splitbrain.harness.systems.client_threads_and_loops import ClientLoops, ClientThread, TimedCoroutine
 from splitbrain.harness.systems.thread_handoff import Reply, ReplyTimer
 
@@ -123,18 +123,10 @@ class UserClient:
         except (Definite, Indefinite, UsageError):
             raise
         except Exception as error:
-            if self._is_definite(error):
+            if is_listed_as_definite(error, self._definite):
                 raise Definite(_describe_error(error)) from error
             self._loops.record_error(error)  # whatever it is, the operation may have happened
             raise Indefinite(_describe_error(error)) from error
-
-    def _is_definite(self, error: Exception) -> bool:
-        """Return whether the error is listed as definite. `OSError` does not include its subclass `TimeoutError`."""
-        is_timed_out = isinstance(error, TimeoutError)
-        return any(
-            isinstance(error, listed) and not (is_timed_out and issubclass(TimeoutError, listed))
-            for listed in self._definite
-        )
 
     async def _await(self, operation: str, call: Callable[[], Awaitable[object]], deadline_s: float) -> object:
         """Return the result of a coroutine, which runs on the client's loop, and record whether it blocked the loop.

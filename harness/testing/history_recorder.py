@@ -32,7 +32,7 @@ from msgspec import UNSET
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import Event, EventType, History, HistoryError, Key
 from splitbrain.checkers.history.display import READ_OPERATIONS, UPDATES, one_line
-from splitbrain.harness.systems.client import Definite, Mismatch, Versioned
+from splitbrain.harness.systems.client import Definite, Mismatch, Versioned, is_listed_as_definite
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -106,7 +106,7 @@ class Recorder:
 
     def outcome_of(self, f: str, error: BaseException) -> EventType:
         """Return the completion type of an operation that raised `error`: "fail" or "info"."""
-        return "fail" if f in self._reads or isinstance(error, self._definite) else "info"
+        return "fail" if f in self._reads or is_listed_as_definite(error, self._definite) else "info"
 
     def begin(self, f: str, value: object, key: Key) -> Event:
         """Record an invocation on a free process, and return it. Raises RuntimeError in a forked child."""

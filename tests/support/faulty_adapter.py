@@ -142,7 +142,9 @@ class Client:
             time.sleep(1.2)
         try:
             self.ask("PUT", key, new=value)
-        except TimeoutError:
+        except TimeoutError as error:
+            if self.mistake == "definite":  # as libraries do that have their own exceptions
+                raise ConnectionError("no reply") from error
             if self.mistake != "swallow-timeouts":
                 raise
         except OSError:

@@ -405,3 +405,11 @@ def test_other_updates_may_return_their_argument(model, names):
         for name in names:
             recorder.record(name)(lambda argument: argument)(value)
     assert check(recorder.history, model).verdict == "valid"
+
+
+@pytest.mark.parametrize(("error", "status"), [(ConnectionRefusedError, "fail"), (TimeoutError, "info")])
+def test_a_timeout_is_indeterminate_although_its_base_class_is_listed(error, status):
+    recorder = Recorder(definite=(OSError,))
+    with pytest.raises(error), recorder.operation("write", 1):
+        raise error
+    assert [op.status for op in recorder.history] == [status]
