@@ -31,9 +31,9 @@ from splitbrain.harness.environments import ENVIRONMENTS, reexec_in_namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.controller import FaultController
+from splitbrain.harness.nemesis.history_operations import Continued, Ended, Skipped
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.nemesis.random_schedule import random_request
-from splitbrain.harness.nemesis.record import Continued, Ended, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault, select_possible_faults
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
-from splitbrain.harness.environments.clock_option import CLOCKS
+from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.environments.sim import MUTANTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short

@@ -37,7 +37,7 @@ INTERRUPTED = "interrupted"
 """The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 
 CHECK_STATE = "check.state"
-"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.check_state_file`."""
+"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.violation_marker`."""
 
 NODE_FILES = "node-files.json"
 """The list of the files that real nodes left in their directories; see `run.node_file_listing`."""
@@ -46,7 +46,7 @@ STATUS_LOG = "status.jsonl"
 """How each real node was doing over time; see `run.status_log`."""
 
 PRINTED_LINES = "output.jsonl"
-"""What a simulated program printed, and when, in its node's directory; see `environments.printed_lines`."""
+"""What a simulated program printed, and when, in its node's directory; see `environments.program_output_file`."""
 
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""

@@ -36,7 +36,7 @@ TIMEOUT_S = 1800
 
 DECLARATIONS = """\
 import cython
-from splitbrain.checkers.kernels import words
+from splitbrain.checkers.kernels import c_types
 
 ctypedef long long Word
 ctypedef bint Bool
@@ -47,7 +47,7 @@ ctypedef const unsigned char[::1] Bytes
 ctypedef unsigned char[::1] WritableBytes
 
 cdef inline Words filled(Word size, Word value=0):
-    return words.filled(size, value)
+    return c_types.filled(size, value)
 """
 DIRECTIVES = {
     "language_level": 3,
@@ -71,7 +71,7 @@ C_FLAGS = (
 sys.modules["splitbrain"] = ModuleType("splitbrain")
 sys.modules["splitbrain"].__path__ = [str(ROOT)]
 
-from splitbrain.checkers.kernels.extensions import (  # noqa: E402
+from splitbrain.checkers.kernels.extension_loader import (  # noqa: E402
     CHECKERS,
     PACKAGE,
     SOURCES,

@@ -46,7 +46,10 @@ PURE = [
         ROOT / "harness" / "shrink" / f"{name}.py"
         for name in ("smaller_variants", "random_candidates", "search", "program_search")
     ),
-    *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "suspects", "search")),
+    *(
+        ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py"
+        for name in ("candidate", "initial_candidates", "search")
+    ),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cell_and_job_types", "row")),
     *(
@@ -67,7 +70,7 @@ PURE = [
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
-        if path.name not in ("budget.py", "transition_table_cache.py", "open_file.py", "timestamps.py")
+        if path.name not in ("budget.py", "transition_table_cache.py", "open_file.py", "timestamp_parser.py")
     ),
 ]
 """Files that neither wait, nor send, nor read a clock: what they do follows from their arguments."""

@@ -7,14 +7,14 @@ import zipfile
 
 import pytest
 
-from splitbrain.checkers.kernels.extensions import SOURCES
-from splitbrain.checkers.kernels.status import find_uncompiled
+from splitbrain.checkers.kernels.compilation_status import find_uncompiled
+from splitbrain.checkers.kernels.extension_loader import SOURCES
 from support import ROOT
 
 pytest.importorskip("hatchling", reason="builds the wheel")
 pytestmark = pytest.mark.slow
 
-REPORT = "from splitbrain.checkers.kernels import status; print(status.__file__, *status.find_uncompiled())"
+REPORT = "from splitbrain.checkers.kernels import compilation_status as s; print(s.__file__, *s.find_uncompiled())"
 
 
 def build(directory, **variables):

@@ -29,7 +29,7 @@ from splitbrain.checkers.history.operation import (
     Process,
     Status,
 )
-from splitbrain.checkers.history.timestamps import parse_timestamp
+from splitbrain.checkers.history.timestamp_parser import parse_timestamp
 
 Record = Mapping[str, Any]
 NATIVE_FIELDS = frozenset(Event.__struct_fields__)

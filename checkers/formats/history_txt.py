@@ -27,7 +27,7 @@ EXAMPLE_LINE = "0\\t:invoke\\t:read\\tnil"
 
 
 class HistoryTxtParser:
-    """Turns the lines of a history.txt into events. See `regular_lines.LineParser`."""
+    """Turns the lines of a history.txt into events. See `log_fast_path.LineParser`."""
 
     def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
         self._source, self._truncated_tail, self._limits = source, truncated_tail, limits

@@ -48,7 +48,7 @@ class ClientTracker:
 def parse_events(
     lines: Iterable[bytes], source: str, limits: FileLimits = DEFAULT_LIMITS, fields: FieldMapper | None = None
 ) -> Iterator[tuple[int, Event]]:
-    """Yield (line, event) pairs. Raises HistoryError. `regular_maps` does the same faster."""
+    """Yield (line, event) pairs. Raises HistoryError. `edn_fast_path` does the same faster."""
     converter = FormConverter(fields or FieldMapper(source))
     for line, form in edn_parser.read_forms(lines, source, limits):
         yield from converter.convert(form, line)

@@ -56,7 +56,7 @@ class JsonLine(msgspec.Struct):
 
 
 class LogParser:
-    """Extracts the operations from the lines of a log. See `regular_lines.LineParser`."""
+    """Extracts the operations from the lines of a log. See `log_fast_path.LineParser`."""
 
     def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
         self._source, self._truncated_tail, self._limits = source, truncated_tail, limits

@@ -30,8 +30,8 @@ from splitbrain.checkers.formats.open_file import LineReader, PipeCopy, open_bin
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.mixed_time_formats import add_time_zone
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
-from splitbrain.checkers.history.time_formats import add_time_zone
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
 from splitbrain.checkers.models.multi_register import strip_null_read
 from splitbrain.checkers.models.transactions import has_appends
@@ -225,7 +225,7 @@ def _add_batches(
         is_split, unpacked = _unpack_values(flatten(batches), source, keyed)
         batches = merge_small(singly(unpacked))
     elif len(sample) > independent_keys.SAMPLE_INVOCATIONS and any(event.f == "poll" for _, event in sample):
-        from splitbrain.checkers.history.columnar.unfrozen_table import UnfrozenTable
+        from splitbrain.checkers.history.columnar.lazy_list_table import UnfrozenTable
 
         recording.table = UnfrozenTable(source, recording.table.limits)  # the model log rejects a [key value] itself
     elif keyed == "auto":
@@ -349,19 +349,19 @@ def _parse(
         from splitbrain.checkers.formats import csv_rows
 
         return merge_small(singly(csv_rows.parse_events(lines, fields, limits, numbers)))
-    from splitbrain.checkers.formats import history_txt, jepsen_edn, jepsen_log, regular_lines, regular_maps
+    from splitbrain.checkers.formats import edn_fast_path, history_txt, jepsen_edn, jepsen_log, log_fast_path
     from splitbrain.checkers.formats.kernels import edn_values
 
     allows_fast_path = limits.nesting >= edn_values.MAX_DEPTH
     if form == "edn":
         if allows_fast_path and not fields.must_see_every_record:
-            return merge_small(regular_maps.parse_batches(blocks, fields, limits))
+            return merge_small(edn_fast_path.parse_batches(blocks, fields, limits))
         return merge_small(singly(jepsen_edn.parse_events(lines, fields.source, limits, fields)))
     parser_class = history_txt.HistoryTxtParser if form == "history-txt" else jepsen_log.LogParser
     parser = parser_class(fields.source, tail, limits)
     if allows_fast_path:
-        return merge_small(regular_lines.parse_batches(blocks, parser, fields))
-    return merge_small(singly(regular_lines.parse_each_line(lines, parser)))
+        return merge_small(log_fast_path.parse_batches(blocks, parser, fields))
+    return merge_small(singly(log_fast_path.parse_each_line(lines, parser)))
 
 
 def _apply_conventions(events: Sequence[Event], conventions: Conventions) -> list[Event]:

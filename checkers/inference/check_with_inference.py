@@ -19,7 +19,7 @@ from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
 from splitbrain.checkers.inference.parse_init_option import InitialValue
-from splitbrain.checkers.inference.update_results import SIZE, STATUS, apply_meanings
+from splitbrain.checkers.inference.return_value_models import SIZE, STATUS, apply_meanings
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError
@@ -63,7 +63,7 @@ class ModelCheck(Struct, frozen=True):
     """The check of a loaded history.
 
     With `counts_versions`, versions are known to count the updates of each key. `results` says what the updates of some
-    names return, as one of `update_results.MEANINGS`.
+    names return, as one of `return_value_models.MEANINGS`.
     """
 
     loaded: formats.LoadedHistory

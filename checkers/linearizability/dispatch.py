@@ -22,7 +22,7 @@ from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.extensions import is_compiled
+from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.linearizability import witness_replay
 from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision

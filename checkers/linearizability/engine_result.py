@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from splitbrain.checkers.kernels.words import Words
+from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.model import Anomaly
 

@@ -8,8 +8,8 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, ga
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.kernels.extensions import is_compiled
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Decision
 from splitbrain.checkers.linearizability.witness_replay_kernel import is_legal_queue_order, respects_real_time
 from splitbrain.checkers.models import ILLEGAL, Model

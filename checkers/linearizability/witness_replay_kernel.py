@@ -4,8 +4,8 @@ It shares no reasoning with any engine.
 """
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
 from splitbrain.checkers.linearizability.queue.min_heap import heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, LIFO, PRIORITY
 

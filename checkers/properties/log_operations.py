@@ -14,8 +14,8 @@ from msgspec import Struct
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, History, Key
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
+from splitbrain.checkers.history.columnar.lazy_list_table import UnfrozenTable
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
-from splitbrain.checkers.history.columnar.unfrozen_table import UnfrozenTable
 from splitbrain.checkers.history.hashable_values import PLAIN, Map, Word, freeze
 from splitbrain.checkers.history.operation import Operation, Process, Status
 from splitbrain.checkers.models import ModelError

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.budget import check_deadline, interruptible
-from splitbrain.checkers.kernels.words import Words
+from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, RW, WR, WW
 from splitbrain.checkers.transactions.levels import ALL_READS, Cycle, Link, WriteOrder

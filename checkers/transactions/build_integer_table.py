@@ -12,8 +12,8 @@ from splitbrain.checkers.history.columnar.events import TYPES, Interner
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.kernels.extensions import is_compiled
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.models.model import ModelError, State
 from splitbrain.checkers.models.transactions import get_register, parse_transaction
 from splitbrain.checkers.transactions.kernels import json_scan

@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.codes import OK
-from splitbrain.checkers.kernels.words import Words
+from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store, built_in_name

@@ -3,7 +3,7 @@
 from array import array
 from collections.abc import Iterator, Sequence
 
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import graph_and_cycles, verify_schedule
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (

@@ -5,7 +5,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.kernels.words import WORD_BYTES, Words, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, filled
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.transactions import Store, TransactionStep, parse_transaction
 from splitbrain.checkers.transactions.build_integer_table import build_table, require_budget, scan_table

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import disk_space, faketime, fault_layers, mount_namespaces
+from . import disk_space, faketime, layer_daemons, mount_namespaces
+from .background_faults import PERIOD_S, resident_kilobytes
 from .command_runner import CommandResult
-from .fault_daemons import PERIOD_S, resident_kilobytes
 from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe
@@ -47,7 +47,7 @@ from .pid_file_process import Process
 from .port_listeners import Port
 from .procfs import read_process_state
 from .read_cpu_quota import read_cpu_quota
-from .role_trees import RoleTrees
+from .role_process_trees import RoleTrees
 from .systemd_service import open_node_process
 from .trace_follower import TraceFollower
 
@@ -74,7 +74,7 @@ class Agent:
         self._queue_number: int = options.queue_number
         self._data_directory = directory / "data"
         self._data_directory.mkdir(parents=True, exist_ok=True)
-        self._layers = fault_layers.FaultLayers(directory, self._data_directory)
+        self._layers = layer_daemons.FaultLayers(directory, self._data_directory)
         self._unit: str = options.service
         self._node = open_node_process(directory, self._unit)
         self._log_snapshot = b""
@@ -184,7 +184,7 @@ class Agent:
 
     def layer_obstacles(self, layers: list[str]) -> dict[str, str]:
         """Return why each of these layers cannot work here, for those that cannot."""
-        return fault_layers.find_obstacles(layers, self._directory)
+        return layer_daemons.find_obstacles(layers, self._directory)
 
     def install_layers(self, has_disk: bool, clock: str | None, is_machine_shared: bool, is_for_image: bool) -> None:
         """Start the daemons of the layers. All later commands run under them."""
@@ -230,8 +230,8 @@ class Agent:
             self._start_background(self._memory_process, "memory", str(megabytes), str(baseline_file))
 
     def _start_background(self, process: Process, *arguments: str) -> None:
-        """Run the `fault_daemons` module with these arguments as `process`, logging to agent.log."""
-        command = [sys.executable, "-P", "-m", "splitbrain.harness.agent.fault_daemons", *arguments]
+        """Run the `background_faults` module with these arguments as `process`, logging to agent.log."""
+        command = [sys.executable, "-P", "-m", "splitbrain.harness.agent.background_faults", *arguments]
         process.start(command, self._directory, self._directory / "agent.log", {})
 
     # -- packets

@@ -11,7 +11,7 @@ from pathlib import Path
 from .node_process import NodeProcess, NodeTree
 from .pid_file_process import ProcessError, wait_until
 from .procfs import ProcessState, read_process_state
-from .role_trees import ROLES_DIRECTORY, RoleTrees
+from .role_process_trees import ROLES_DIRECTORY, RoleTrees
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))

@@ -27,8 +27,8 @@ from splitbrain.harness.campaign.retention import RESULT_FILES
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.run import check_state_file
-from splitbrain.harness.run.check_state_file import CheckState
+from splitbrain.harness.run import violation_marker
+from splitbrain.harness.run.violation_marker import CheckState
 from splitbrain.harness.store import CHECK_STATE, save
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row
@@ -189,7 +189,7 @@ def _fetch_run(task: Task, future: Future, client: Client) -> Row:
 def _record_violation(task: Task, row: Row) -> None:
     """Mark a failed run in `check.state`, so that it is not repeated on resume even if its files cannot be saved."""
     if row.verdict is Outcome.INVALID or row.may_hide_failure:
-        check_state_file.write(task.run, CheckState.VIOLATION)
+        violation_marker.write(task.run, CheckState.VIOLATION)
 
 
 def _write_returned_file(run: Path, name: str, content: bytes) -> None:

@@ -35,7 +35,7 @@ from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.campaign.plan_schema import MAX_RUNS, NONE, Plan
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
-from splitbrain.harness.run import check_state_file
+from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.stored_runs import upgrade_legacy_records
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
@@ -209,7 +209,7 @@ class CampaignDirectory:
             remove_draft(draft)
             draft.mkdir()
             save(draft / "job.json", assignment)
-            check_state_file.reserve(draft)
+            violation_marker.reserve(draft)
             draft.rename(path)
         except OSError as error:
             raise EnvironmentFailure(f"{path} cannot be created: {error.strerror}") from error

@@ -19,7 +19,7 @@ from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.forked_processes import ChildProcesses, RunProcess
 from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST, ProcessExit, record_exit
 from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
-from splitbrain.harness.run import check_state_file
+from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import Row
@@ -83,7 +83,7 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
     """
     arguments = [*task.assignment.cell.to_arguments(), "--seed", str(task.assignment.seed)]
     try:
-        check_state_file.reserve(task.run)  # on a remote worker, the directory does not have it yet
+        violation_marker.reserve(task.run)  # on a remote worker, the directory does not have it yet
         process_exit = run_process(arguments, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
         process_exit = ProcessExit("crash", 0.0, str(error))

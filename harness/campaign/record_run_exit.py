@@ -8,13 +8,13 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state_file
-from splitbrain.harness.run.check_state_file import CheckState
+from splitbrain.harness.run import violation_marker
+from splitbrain.harness.run.violation_marker import CheckState
 from splitbrain.harness.store import RESULTS, save, sync
 from splitbrain.harness.stored_runs.build_and_verify_row import build_row, build_row_from_results, read_mtime
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome, Row
-from splitbrain.harness.stored_runs.single_run_facts import read_facts
+from splitbrain.harness.stored_runs.run_statistics import read_facts
 
 RESULTS_LOST = "it exited as invalid, but left no results; is the disk full?"
 _RESULTS_UNREADABLE = "its results cannot be read"
@@ -83,7 +83,7 @@ def recover_killed_run(store: Path, run: Path, assignment: Assignment) -> Row:
 
 def _explain_possible_violation(run: Path) -> str | None:
     """Return why a run without readable results may have found a violation; None if it cannot have."""
-    state = check_state_file.read(run)
+    state = violation_marker.read(run)
     if state is CheckState.VIOLATION:
         return RESULTS_LOST
     if os.path.lexists(run / RESULTS):
@@ -108,4 +108,4 @@ def _save_row(run: Path, row: Row) -> None:
             raise LostViolationError(f"{row.run}: {row.reason} ({failure})") from failure
         raise
     sync(run / "row.json", run)
-    check_state_file.release(run)
+    violation_marker.release(run)

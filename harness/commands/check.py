@@ -18,7 +18,7 @@ from click.exceptions import Exit
 from splitbrain import checkers
 from splitbrain.checkers import HistoryError, ModelError, Verdict
 from splitbrain.checkers.formats.open_file import STANDARD_INPUT, resolve_history_path
-from splitbrain.checkers.kernels.status import advise_if_slow
+from splitbrain.checkers.kernels.compilation_status import advise_if_slow
 from splitbrain.harness.commands.check_file import KEYS_SPLIT_NOTE, build_unchecked_result, check_path
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.console.click_from_signature import Argument
@@ -33,8 +33,8 @@ PRELOADED_MODULES = (
     "networkx",
     "splitbrain.checkers.anomalies.classify_and_remove",
     "splitbrain.checkers.formats.jepsen_log",
-    "splitbrain.checkers.formats.regular_lines",
-    "splitbrain.checkers.formats.regular_maps",
+    "splitbrain.checkers.formats.log_fast_path",
+    "splitbrain.checkers.formats.edn_fast_path",
     "splitbrain.checkers.linearizability.counterexample.find_and_confirm",
     "splitbrain.checkers.linearizability.search.builtin_model_encoders",
     "splitbrain.checkers.linearizability.search.engine",

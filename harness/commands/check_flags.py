@@ -15,7 +15,7 @@ from splitbrain.checkers.formats.reader import TIME_ZONE
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check_with_inference import AUTO
 from splitbrain.checkers.inference.parse_init_option import InitialValue, parse_initial_value
-from splitbrain.checkers.inference.update_results import MEANINGS
+from splitbrain.checkers.inference.return_value_models import MEANINGS
 from splitbrain.checkers.linearizability.dispatch import ENGINES
 from splitbrain.checkers.models.property_models import CONSISTENCIES
 from splitbrain.harness.commands.console.click_from_signature import Flag

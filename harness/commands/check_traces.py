@@ -11,7 +11,7 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.commands.console.terminal import Terminal, printable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.cluster_checks import check_raft_invariants
+from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.store import DEFINITION
 from splitbrain.harness.stored_runs.saved_run import read_results
 

@@ -19,8 +19,8 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.checkers.kernels.status import HOW_TO_COMPILE, explain_uncompiled
-from splitbrain.harness.agent import fault_layers
+from splitbrain.checkers.kernels.compilation_status import HOW_TO_COMPILE, explain_uncompiled
+from splitbrain.harness.agent import layer_daemons
 from splitbrain.harness.agent.faketime import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
@@ -29,7 +29,7 @@ from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
 from splitbrain.harness.environments.docker.run_resources import FUSE_DEVICE, NO_FUSE, run_labels
-from splitbrain.harness.environments.sim_programs import availability
+from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.environments.user_namespace import open_user_namespace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import choose_environment
@@ -194,7 +194,7 @@ def _probe_debootstrap() -> str:
 
 def _probe_layer(layer: str) -> str:
     """Try the layer in namespaces like those of a local node. Raises `Missing` with the reason that a run gives."""
-    script = f"from {fault_layers.__name__} import find_obstacles; exit(find_obstacles([{layer!r}]).get({layer!r}))"
+    script = f"from {layer_daemons.__name__} import find_obstacles; exit(find_obstacles([{layer!r}]).get({layer!r}))"
     namespaces = ("--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
     _probe_program("unshare", *namespaces, sys.executable, "-P", "-c", script)
     return "works"
@@ -202,14 +202,14 @@ def _probe_layer(layer: str) -> str:
 
 _SECCOMP_SCRIPT = f"""
 import struct
-from {availability.__package__}.virtual_kernel.confinement import install_filter
+from {platform_support.__package__}.virtual_kernel.confinement import install_filter
 install_filter(struct.pack("HBBI", 0x06, 0, 0, 0x7FFF0000))  # one instruction, which allows every call
 """
 
 
 def _probe_program_simulator() -> str:
     """Check the platform, Python and greenlet, and that a process may have a seccomp listener. Raises `Missing`."""
-    if reason := availability.why_unavailable():
+    if reason := platform_support.why_unavailable():
         raise Missing(reason, "pip install greenlet" if "greenlet" in reason else "")
     try:
         _read_first_output_line(sys.executable, "-P", "-c", _SECCOMP_SCRIPT)
@@ -347,7 +347,7 @@ CHECKS = (
         "FUSE",
         "--nemesis disk for any program with --env local",
         f"a kernel with FUSE and seccomp, and access to {FUSE_DEVICE}",
-        partial(_probe_layer, fault_layers.DISK),
+        partial(_probe_layer, layer_daemons.DISK),
     ),
     Requirement(
         "FUSE in containers",
@@ -359,7 +359,7 @@ CHECKS = (
         "clock layer",
         "--nemesis clock for any program with --env local",
         "an x86-64 machine that allows seccomp and ptrace, or use --clock libfaketime",
-        partial(_probe_layer, fault_layers.CLOCK),
+        partial(_probe_layer, layer_daemons.CLOCK),
     ),
     Requirement(
         "ssh",

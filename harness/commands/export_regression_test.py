@@ -30,8 +30,8 @@ from splitbrain.harness.report.regression_test_source import (
 )
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
+from splitbrain.harness.shrink.real_nodes.measure_scenario import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
-from splitbrain.harness.shrink.real_nodes.result import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test, fix_tuning, validate_test, with_scenario, with_schedule

@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Cell, Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
-from splitbrain.harness.environments.sim_programs import availability
+from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
@@ -56,7 +56,7 @@ def _format_table_row(row: _FaultListing) -> tuple[Cell, ...]:
 def _describe_fault(fault: type[Fault]) -> _FaultListing:
     examples = {**{name: parameter.example for name, parameter in fault.parameters.items()}, **fault.text_parameters}
     capabilities = {name: environment.capabilities for name, environment in ENVIRONMENTS.items()}
-    capabilities["sim"] |= availability.CAPABILITIES
+    capabilities["sim"] |= platform_support.CAPABILITIES
     return _FaultListing(
         fault=fault.name,
         does=fault.about,

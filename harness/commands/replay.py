@@ -36,7 +36,7 @@ from splitbrain.harness.run.first_replay_difference import (
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, list_failures, read_artefact
-from splitbrain.harness.run.replay_outcomes import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.run.reproduction_rate import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.stored_runs.saved_run import SavedResults

@@ -107,7 +107,7 @@ def _write_run(
     if suffix == ".html":
         write_page(target, report.render_html())
     else:
-        from splitbrain.harness.report.image import save_image
+        from splitbrain.harness.report.run_plot import save_image
 
         try:
             save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)

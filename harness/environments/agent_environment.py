@@ -27,7 +27,7 @@ from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurement_types import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
 from splitbrain.harness.agent.node_supervisor import KEPT_PATTERNS_FILE
 from splitbrain.harness.agent.packet_scheduler import Traffic
-from splitbrain.harness.environments import adapter_commands, clock_option
+from splitbrain.harness.environments import clock_modes, node_command_lines
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
@@ -47,10 +47,10 @@ from splitbrain.harness.environments.base import (
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.command_errors import describe_failure, describe_status
 from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls, FaultMethods
+from splitbrain.harness.environments.disk_and_clock_layers import NodeLayers
 from splitbrain.harness.environments.framed_tcp import connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_address_book import AddressBook
-from splitbrain.harness.environments.node_layers import NodeLayers
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -113,16 +113,16 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     ) -> None:
         """`disk_megabytes` is the size of a tmpfs for each node's data, which a fault may fill.
 
-        Without it, the node's file layer simulates a full disk. `clock` is one of `clock_option.CLOCKS`.
+        Without it, the node's file layer simulates a full disk. `clock` is one of `clock_modes.CLOCKS`.
         `layers` names the faults, `disk` and `clock`, that a layer beside each node has to inject.
         """
         AsyncioRuntime.__init__(self)
         Environment.__init__(self, nodes, say)
         self._system = system
         self._disk_megabytes = disk_megabytes
-        if clock not in clock_option.CLOCKS:
-            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(clock_option.CLOCKS)}")
-        self._uses_faketime = clock == clock_option.LIBFAKETIME
+        if clock not in clock_modes.CLOCKS:
+            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(clock_modes.CLOCKS)}")
+        self._uses_faketime = clock == clock_modes.LIBFAKETIME
         if self._uses_faketime:
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
@@ -193,7 +193,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     def _find_upgrade_obstacle(self) -> str | None:
         """Return why the system has no second version that can run here; None if it has one."""
-        if adapter_commands.defines_upgrade_command(self._system):
+        if node_command_lines.defines_upgrade_command(self._system):
             return None
         hint = "define `upgrade_command`, or set `image` and `upgrade_image` and use --env docker"
         return f"{self._system.name} has no second version: {hint}"
@@ -202,7 +202,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         """Return what is wrong with the commands of the new version, so that no node is stopped in vain."""
         for node in self.nodes:
             try:
-                commands = adapter_commands.read_upgraded_commands(self._system, *self._adapter_arguments(node))
+                commands = node_command_lines.read_upgraded_commands(self._system, *self._adapter_arguments(node))
             except UsageError as error:
                 return str(error)
             for program, *_ in commands.values():
@@ -285,7 +285,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def _run_setup_commands(self, node: Node) -> None:
         """Run the adapter's setup commands in order. Raises `EnvironmentFailure` for the first one that fails."""
         timeout_s = self._system.startup_timeout_s
-        for command in adapter_commands.read_setup_commands(self._system, *self._adapter_arguments(node)):
+        for command in node_command_lines.read_setup_commands(self._system, *self._adapter_arguments(node)):
             status, stdout, stderr = await self._run_setup_command(node, command, timeout_s)
             if status != 0:
                 too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
@@ -326,15 +326,15 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def start(self, node: Node) -> None:
         await self._start_processes(node, self._read_commands(node))
 
-    def _read_commands(self, node: Node) -> adapter_commands.Commands:
+    def _read_commands(self, node: Node) -> node_command_lines.Commands:
         """Ask the adapter for the commands of the node's current version, and note their roles."""
         is_upgraded = node in self._upgraded
-        read = adapter_commands.read_upgraded_commands if is_upgraded else adapter_commands.read_start_commands
+        read = node_command_lines.read_upgraded_commands if is_upgraded else node_command_lines.read_start_commands
         commands = read(self._system, *self._adapter_arguments(node))
         self._roles |= commands.keys() - {NO_ROLE}
         return commands
 
-    async def _start_processes(self, node: Node, commands: adapter_commands.Commands) -> None:
+    async def _start_processes(self, node: Node, commands: node_command_lines.Commands) -> None:
         for role, command in commands.items():
             await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
 
@@ -356,7 +356,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._upgraded.add(node)
         commands = self._read_commands(node)
         await self._start_processes(node, commands)
-        return adapter_commands.format_commands(commands)
+        return node_command_lines.format_commands(commands)
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
@@ -488,7 +488,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if self._layers.has_clock:
             await self._layers.set_clock(node, setting)
         elif self._uses_faketime:
-            await self._write_node_file(node, FAKETIME_FILE, clock_option.format_offset(setting))
+            await self._write_node_file(node, FAKETIME_FILE, clock_modes.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
 

@@ -18,14 +18,14 @@ from typing import ClassVar, TypeVar
 import msgspec
 
 from splitbrain.harness.agent.command_runner import CommandResult
-from splitbrain.harness.agent.fault_layers import remove_leftovers
+from splitbrain.harness.agent.layer_daemons import remove_leftovers
 from splitbrain.harness.agent.mount_namespaces import unmount
 from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
-from splitbrain.harness.environments.adapter_commands import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.environments.node_command_lines import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.node_network_namespaces import NodeNetworks
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.harness.agent.measurement_types import Listener
 from splitbrain.harness.environments.base import Node, PacketFilter
-from splitbrain.harness.nemesis.record import STILL_SERVED_BY, Evidence, with_unproved_nodes
+from splitbrain.harness.nemesis.history_operations import STILL_SERVED_BY, Evidence, with_unproved_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.nemesis.record import (
+from splitbrain.harness.nemesis.history_operations import (
     RESOLVED,
     Begun,
     Continued,

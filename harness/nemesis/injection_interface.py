@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.harness.agent.measurement_types import Listener, PortUse
 from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation, PacketFilter, Pair
 from splitbrain.harness.nemesis.evidence import nonzero_counts
-from splitbrain.harness.nemesis.record import Evidence
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 

@@ -23,7 +23,7 @@ from splitbrain.harness.generator import After, Generator, Step, Synchronize, ne
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import ON
-from splitbrain.harness.nemesis.record import (
+from splitbrain.harness.nemesis.history_operations import (
     ONLY_IF_PROVED,
     OVERTIME,
     Begun,

@@ -18,7 +18,7 @@ from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.controller import Announce, FaultController
 from splitbrain.harness.nemesis.faults_from_history import extract_request
-from splitbrain.harness.nemesis.record import (
+from splitbrain.harness.nemesis.history_operations import (
     ONLY_IF_PROVED,
     OVERTIME,
     RESOLVED,

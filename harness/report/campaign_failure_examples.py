@@ -51,8 +51,8 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
 
     Raises `UsageError` without matplotlib, `HistoryError` if a run cannot be read.
     """
-    from splitbrain.harness.report.image import save_image
     from splitbrain.harness.report.page.collect import build_report
+    from splitbrain.harness.report.run_plot import save_image
 
     files = []
     for number, failure in enumerate(failures[:MAX_EXAMPLES], 1):

@@ -15,7 +15,7 @@ from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay_command_line import list_confirmations, replay_command, user_code_flags
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.rounds import Round, measure_rounds
+from splitbrain.harness.run.scenario_rounds import Round, measure_rounds
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test

@@ -12,7 +12,7 @@ from pathlib import Path
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.generator.scheduled import ScheduledOperation
+from splitbrain.harness.generator.explicit_operations import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.judge import Results

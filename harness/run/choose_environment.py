@@ -13,9 +13,9 @@ from splitbrain.harness import undo_log
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.environments.sim_programs import availability
+from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.errors import UsageError, needs_linux
-from splitbrain.harness.nemesis.layered_faults import select_layers
+from splitbrain.harness.nemesis.layer_selection import select_layers
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
 from splitbrain.harness.test import Test
@@ -117,7 +117,7 @@ def _require_simulated_programs(system: str) -> None:
     """Raise `UsageError` unless the simulator may be able to run the commands of the system with that name."""
     if system in SYSTEMS:
         raise UsageError(f"--env sim: {system} is not written in Python; choose docker, local or ssh")
-    if reason := availability.why_unavailable():
+    if reason := platform_support.why_unavailable():
         raise UsageError(f"--env sim: {reason}")
 
 

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.crash_signatures import format_crash_rule
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 from splitbrain.harness.run.liveness_violations import crash_violation
-from splitbrain.harness.run.node_exits import Exit, ExitPolicy
 from splitbrain.harness.run.violation_records import DescribedViolation
-from splitbrain.harness.systems.declared_failures import format_crash_rule
 
 _CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")
 """What programs print when they crash, most telling first. The last line is often part of a stack trace."""

@@ -22,7 +22,7 @@ from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.environments.printed_lines import PrintedLine, read_printed_lines
+from splitbrain.harness.environments.program_output_file import PrintedLine, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_result_rows import FaultRow

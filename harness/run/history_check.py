@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.anomalies.legacy_signature_parts import legacy_rule
+from splitbrain.checkers.anomalies.legacy_violation_signature import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count, format_invalid_reason

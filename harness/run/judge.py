@@ -17,19 +17,15 @@ from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares, find_last_error, is_timeout_error
-from splitbrain.harness.run.cluster_checks import (
-    add_lease_caveat,
-    check_raft_invariants,
-    check_recovery,
-    excuse_corruption,
-)
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
-from splitbrain.harness.run.findings import Findings
+from splitbrain.harness.run.exit_monitor import Exit, find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
-from splitbrain.harness.run.node_exits import Exit, find_unexplained_exits, follows_corruption
-from splitbrain.harness.run.rounds import Round
+from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.raft_invariant_check import add_lease_caveat, check_raft_invariants
+from splitbrain.harness.run.recovery_check import check_recovery, excuse_corruption
+from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.swarm import may_break_leases
 from splitbrain.harness.systems import SYSTEMS
@@ -81,7 +77,7 @@ class Results(msgspec.Struct, frozen=True):
 
 def judge(
     test: Test,
-    findings: Findings,
+    observations: Observations,
     events: Sequence[Event],
     leader_changes: int | None,
     run: str = "RUN",
@@ -93,30 +89,30 @@ def judge(
     take long.
     """
     faults = fault_rows(events)
-    on_violation = on_violation if findings.layer_failure is None else lambda: None
-    exits = find_unexplained_exits(findings.exits or (), recorded_faults(events))
-    cluster_checks = _check_cluster(test, findings, events, exits)
+    on_violation = on_violation if observations.layer_failure is None else lambda: None
+    exits = find_unexplained_exits(observations.exits or (), recorded_faults(events))
+    cluster_checks = _check_cluster(test, observations, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
     checks = {
-        "linearizable": check_history(test, events, _list_main_phase_ends(test, findings), on_violation),
-        **_check_traces(test, findings),
+        "linearizable": check_history(test, events, _list_main_phase_ends(test, observations), on_violation),
+        **_check_traces(test, observations),
         **cluster_checks,
-        "nemesis": _check_requested_faults(test, findings, faults),
-        "stats": check_stats(test, events, findings.blocking),
+        "nemesis": _check_requested_faults(test, observations, faults),
+        "stats": check_stats(test, events, observations.blocking),
     }
-    if any(map(findings.exit_policy.is_fatal_signal, exits)):
+    if any(map(observations.exit_policy.is_fatal_signal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if "reads=lease" in (test.tuning or "") and any(may_break_leases(f.name, f.asked) for f in recorded_faults(events)):
         checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
-    if findings.layer_failure is not None:
-        checks = _withdraw_violations(checks, findings.layer_failure)
-    checks |= _check_completeness(findings, checks)
+    if observations.layer_failure is not None:
+        checks = _withdraw_violations(checks, observations.layer_failure)
+    checks |= _check_completeness(observations, checks)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
     operations = count_operations(events)
-    deciding = _find_deciding_check(checks, verdict, findings, events)
+    deciding = _find_deciding_check(checks, verdict, observations, events)
     return Results(
         verdict=verdict,
         reason=deciding.reason,
@@ -126,55 +122,55 @@ def judge(
         errors=error_shares(events, operations["total"]),
         tested=test.tested,
         faults=faults,
-        exits=exit_rows(exits, findings.exit_policy),
-        skipped=findings.skipped,
+        exits=exit_rows(exits, observations.exit_policy),
+        skipped=observations.skipped,
         leader_changes=leader_changes,
         seed=test.seed,
         version=test.version,
         command=test.command(run),
-        digest=findings.digest,
-        origin=findings.origin,
-        began_ns=findings.began_ns,
+        digest=observations.digest,
+        origin=observations.origin,
+        began_ns=observations.began_ns,
         system_version=SYSTEMS.version_of(test.system),
-        rounds=findings.rounds or UNSET,
-        ended_early=UNSET if findings.ended_early_ns is None else findings.ended_early_ns / 1e9,
+        rounds=observations.rounds or UNSET,
+        ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
 
 
-def _check_traces(test: Test, findings: Findings) -> dict[str, Check]:
-    if findings.traces is None:
+def _check_traces(test: Test, observations: Observations) -> dict[str, Check]:
+    if observations.traces is None:
         return {}
-    return {"invariants": check_raft_invariants(findings.traces, test.nodes, findings.origin)}
+    return {"invariants": check_raft_invariants(observations.traces, test.nodes, observations.origin)}
 
 
-def _list_main_phase_ends(test: Test, findings: Findings) -> Sequence[int]:
-    return findings.main_phase_ends_ns or [(findings.began_ns or 0) + int(test.time_limit_s * 1e9)]
+def _list_main_phase_ends(test: Test, observations: Observations) -> Sequence[int]:
+    return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
 
 
-def _check_completeness(findings: Findings, checks: Mapping[str, Check]) -> dict[str, Check]:
+def _check_completeness(observations: Observations, checks: Mapping[str, Check]) -> dict[str, Check]:
     """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
-    rows, rounds = {}, findings.rounds
+    rows, rounds = {}, observations.rounds
     is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
-    if findings.ended_early_ns is not None and not is_invalid:
+    if observations.ended_early_ns is not None and not is_invalid:
         cause = "the run ended early because of a violation that the complete history does not confirm"
         rows["stats"] = Check(Verdict.UNKNOWN, f"{cause}; run it again without --fail-fast")
-    elif findings.ended_early_ns is not None:
-        seconds = (findings.ended_early_ns - (findings.began_ns or 0)) / 1e9
+    elif observations.ended_early_ns is not None:
+        seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
         rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
-    elif rounds and all(played.problem for played in rounds) and findings.layer_failure is None:
+    elif rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
         cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
         rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
     return rows
 
 
 def _find_deciding_check(
-    checks: Mapping[str, Check], verdict: Verdict, findings: Findings, events: Sequence[Event]
+    checks: Mapping[str, Check], verdict: Verdict, observations: Observations, events: Sequence[Event]
 ) -> Check:
     """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
-    first = [checks["nemesis"]] if findings.layer_failure is not None else []
-    if findings.failure is not None:
+    first = [checks["nemesis"]] if observations.layer_failure is not None else []
+    if observations.failure is not None:
         first.append(checks["recovery"])
-    if findings.ended_early_ns is not None:
+    if observations.ended_early_ns is not None:
         first.append(checks["stats"])
     has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
     if not has_success and is_timeout_error(find_last_error(events)):
@@ -192,28 +188,30 @@ def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dic
     return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
 
 
-def _check_requested_faults(test: Test, findings: Findings, faults: Sequence[FaultRow]) -> Check:
+def _check_requested_faults(test: Test, observations: Observations, faults: Sequence[FaultRow]) -> Check:
     """Return the row that says whether each fault of the test that is possible here took effect."""
-    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, findings.skipped)]
+    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
     patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
     return check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
 
 
-def _check_cluster(test: Test, findings: Findings, events: Sequence[Event], exits: Sequence[Exit]) -> dict[str, Check]:
+def _check_cluster(
+    test: Test, observations: Observations, events: Sequence[Event], exits: Sequence[Exit]
+) -> dict[str, Check]:
     """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
-    policy, patterns = findings.exit_policy, findings.fatal_log_patterns
-    if findings.interference is None and (external_exits := policy.find_external(exits)):
-        findings = msgspec.structs.replace(findings, interference=str(external_exits[0]))
-    checks = {"recovery": excuse_corruption(check_recovery(test, findings, events), events)}
+    policy, patterns = observations.exit_policy, observations.fatal_log_patterns
+    if observations.interference is None and (external_exits := policy.find_external(exits)):
+        observations = msgspec.structs.replace(observations, interference=str(external_exits[0]))
+    checks = {"recovery": excuse_corruption(check_recovery(test, observations, events), events)}
     # In an aborted run, seeing no exit does not show that there was none.
-    if findings.exits is not None and (exits or findings.failure is None):
+    if observations.exits is not None and (exits or observations.failure is None):
         faults = recorded_faults(events)
         doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
         checks["exits"] = check_exits(exits, policy, patterns, doubtful)
     if patterns:
-        checks["log-patterns"] = check_log_patterns(patterns, findings.logs, findings.disk_error_output)
-    return {**checks, **findings.custom_checks}
+        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.disk_error_output)
+    return {**checks, **observations.custom_checks}
 
 
 def count_operations(events: Sequence[Event]) -> dict[str, int]:

@@ -14,7 +14,7 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.legacy_failure_signatures import without_details
 from splitbrain.harness.run.cluster_stalls import Stall
-from splitbrain.harness.run.node_exits import Exit
+from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.violation_records import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.timeouts import describe_setting

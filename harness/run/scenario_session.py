@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run.fail_fast import is_due_for_check
 from splitbrain.harness.run.interpreter_loop import Driver
 from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.rounds import RoundPlayer, needs_another_round
+from splitbrain.harness.run.scenario_rounds import RoundPlayer, needs_another_round
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 
@@ -35,19 +35,24 @@ class ScenarioSession(Session):
         self, cluster: Cluster, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
     ) -> None:
         """Play rounds until one fails, or until the time limit has passed."""
-        environment, findings, random = self.environment, self.findings, Random(f"{self.test.seed}/scenario")
+        environment, observations, random = self.environment, self.observations, Random(f"{self.test.seed}/scenario")
         player = ScenarioPlayer(environment, injector, self.test.steps, faults, random, self._has_ended_early)
         rounds = RoundPlayer(cluster, driver, player, self.recorder, random, self._should_end_early)
         with closing(player):
             while True:
                 played = await rounds.play(self._workload.generator(self._pace))
-                findings.main_phase_ends_ns = [*findings.main_phase_ends_ns, environment.now_ns()]
+                observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, environment.now_ns()]
                 limit_s = await self._recover(cluster, driver, injector, faults)
-                findings.rounds = [*findings.rounds, msgspec.structs.replace(played, end=environment.now_ns() / 1e9)]
+                observations.rounds = [
+                    *observations.rounds,
+                    msgspec.structs.replace(played, end=environment.now_ns() / 1e9),
+                ]
                 await self._run_custom_checks_again()
                 if not self._has_recovered or self._has_ended_early() or await self._has_failed():
                     return
-                if not (self._workload.is_repeatable and needs_another_round(findings.rounds, self.test.time_limit_s)):
+                if not (
+                    self._workload.is_repeatable and needs_another_round(observations.rounds, self.test.time_limit_s)
+                ):
                     break
                 self._begin_next_round()
         if self._first_event:  # a later round may have destroyed the data of an earlier one
@@ -56,11 +61,11 @@ class ScenarioSession(Session):
 
     async def _run_custom_checks_again(self) -> None:
         """Run the adapter's checks. One that had no verdict in an earlier round is not valid because of a later one."""
-        earlier = self.findings.custom_checks if len(self.findings.rounds) > 1 else {}
+        earlier = self.observations.custom_checks if len(self.observations.rounds) > 1 else {}
         await self._run_custom_checks()
-        self.findings.custom_checks = {
+        self.observations.custom_checks = {
             name: earlier.get(name, check) if check.verdict is Verdict.VALID else check
-            for name, check in self.findings.custom_checks.items()
+            for name, check in self.observations.custom_checks.items()
         }
 
     def _begin_next_round(self) -> None:
@@ -77,8 +82,8 @@ class ScenarioSession(Session):
 
         A long history is checked again only when it has grown enough, or the rounds would mostly wait for the checks.
         """
-        has_failed_check = any(check.verdict is Verdict.INVALID for check in self.findings.custom_checks.values())
-        if has_failed_check or self.findings.unserved_under_lasting_faults:  # the next round would overwrite these
+        has_failed_check = any(check.verdict is Verdict.INVALID for check in self.observations.custom_checks.values())
+        if has_failed_check or self.observations.unserved_under_lasting_faults:  # the next round would overwrite these
             return True
         if not is_due_for_check(length := len(self.recorder.peek()), self._checked_length, _SHORT_HISTORY_EVENTS):
             return False
@@ -86,7 +91,7 @@ class ScenarioSession(Session):
         if self.system.fatal_log_patterns or self.system.has_raft_traces:
             await self._fetch_logs()
         await self._collect_exits()
-        return judge(self.test, self.findings, self.recorder.events(), None).verdict is Verdict.INVALID
+        return judge(self.test, self.observations, self.recorder.events(), None).verdict is Verdict.INVALID
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
         """Return a fault for each `start` step. Raises `UsageError` if any step is impossible here."""

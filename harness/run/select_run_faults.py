@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.layered_faults import (
+from splitbrain.harness.nemesis.layer_selection import (
     describe_omitted,
     layer_capabilities,
     missing_capabilities,

@@ -27,27 +27,27 @@ from splitbrain.harness.generator import (
     operations,
 )
 from splitbrain.harness.generator.context import Thread
+from splitbrain.harness.generator.explicit_operations import ScheduledOperation, scheduled_generator
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
-from splitbrain.harness.generator.scheduled import ScheduledOperation, scheduled_generator
 from splitbrain.harness.nemesis import explicit_schedule, random_schedule
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
 from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
-from splitbrain.harness.nemesis.faults.roles import require_known_role
+from splitbrain.harness.nemesis.faults.role_targeting import require_known_role
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
-from splitbrain.harness.run import availability_from_history, foreign_processes, status_log
+from splitbrain.harness.run import availability_from_history, external_interference, status_log
 from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
+from splitbrain.harness.run.exit_monitor import ExitMonitor, ExitPolicy
 from splitbrain.harness.run.fail_fast import ViolationWatch
-from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable
 from splitbrain.harness.run.log_patterns import measure_logs
-from splitbrain.harness.run.node_exits import ExitMonitor, ExitPolicy
+from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.run.select_run_faults import select_run_faults
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.store import RunDirectory
@@ -91,7 +91,7 @@ class Session:
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
-        self.findings = Findings(
+        self.observations = Observations(
             exit_policy=ExitPolicy.from_system(system),
             traces=directory.path if system.has_raft_traces else None,
             fatal_log_patterns=system.fatal_log_patterns,
@@ -106,7 +106,7 @@ class Session:
         self._workload = test.new_workload()
         self._exit_watch = ExitMonitor(environment)
         self._violation_watch = ViolationWatch(
-            environment, self._workload, recorder, self._exit_watch.exits, self.findings.exit_policy
+            environment, self._workload, recorder, self._exit_watch.exits, self.observations.exit_policy
         )
         self._has_unhealed_fault = False
         self._first_event = 0
@@ -116,7 +116,7 @@ class Session:
     async def execute(self) -> None:
         """Run all phases from setup to teardown.
 
-        An `EnvironmentFailure` during setup or a phase is recorded in `findings`. One during teardown, or while the
+        An `EnvironmentFailure` during setup or a phase is recorded in `observations`. One during teardown, or while the
         undo log is created, propagates.
         """
         remains = self.environment.cleanup_record()
@@ -126,8 +126,8 @@ class Session:
             await self.environment.setup()
             await self._run_phases()
         except EnvironmentFailure as failure:
-            self.findings.failure = str(failure)
-            if self.findings.exits is not None:
+            self.observations.failure = str(failure)
+            if self.observations.exits is not None:
                 with suppress(EnvironmentFailure):  # a crash may be why the run was aborted
                     await self._exit_watch.poll()
         finally:
@@ -138,7 +138,7 @@ class Session:
         try:
             self.recorder.close()
         except EnvironmentFailure as failure:
-            self.findings.failure = self.findings.failure or str(failure)
+            self.observations.failure = self.observations.failure or str(failure)
 
     async def _run_phases(self) -> None:
         """Run the phases between the start of the nodes and teardown."""
@@ -154,17 +154,17 @@ class Session:
             status_log.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
-            self.findings.began_ns = self.environment.now_ns()
-            if self.test.fail_fast and not self.environment.has_processes and self.findings.traces is not None:
-                self.environment.spawn(self._violation_watch.watch_traces(self.findings.traces))
+            self.observations.began_ns = self.environment.now_ns()
+            if self.test.fail_fast and not self.environment.has_processes and self.observations.traces is not None:
+                self.environment.spawn(self._violation_watch.watch_traces(self.observations.traces))
             await self._test_cluster(cluster, driver, injector, faults)
-        await self._collect_findings(workers)
+        await self._collect_observations(workers)
 
     async def _test_cluster(
         self, cluster: Cluster, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
     ) -> None:
         """Run the phases from the main phase to the custom checks."""
-        await self._run_main_phase(driver, injector, faults, self.findings.began_ns or 0)
+        await self._run_main_phase(driver, injector, faults, self.observations.began_ns or 0)
         limit_s = await self._recover(cluster, driver, injector, faults)
         await self._run_closing_faults(cluster, driver, faults, limit_s)
         injector.close()
@@ -179,7 +179,7 @@ class Session:
         membership_problem = await self._heal(driver, injector, faults)
         limit_s = await self._choose_recovery_limit(membership_problem)
         await self._run_final_phase(cluster, driver, limit_s)
-        self.findings.unrecovered = self.findings.unrecovered or membership_problem
+        self.observations.unrecovered = self.observations.unrecovered or membership_problem
         return limit_s
 
     # -- phases
@@ -190,15 +190,15 @@ class Session:
         Raises `EnvironmentFailure` if it does not form within the startup timeout.
         """
         cluster = Cluster(self.environment, self.system)
-        if self.environment.has_processes and self.findings.exit_policy.fails_on_signals:
-            self.findings.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
+        if self.environment.has_processes and self.observations.exit_policy.fails_on_signals:
+            self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
         if self.environment.has_processes:
             self.environment.spawn(self._exit_watch.poll_forever())
         if not self.environment.is_simulated:
-            self.environment.spawn(foreign_processes.watch_ports(self.environment))
-            self.environment.spawn(foreign_processes.watch_layers(self.environment))
+            self.environment.spawn(external_interference.watch_ports(self.environment))
+            self.environment.spawn(external_interference.watch_layers(self.environment))
         return cluster
 
     async def _run_main_phase(
@@ -212,11 +212,11 @@ class Session:
         triggers = TriggerScheduler(self.environment, injector, random, test.time_limit_s, self._has_ended_early)
         await triggers.run_during(self._drive_workload(driver, timed, began_ns), transient, test.schedule)
         if self._has_ended_early():
-            self.findings.main_phase_ends_ns = [self.environment.now_ns()]
+            self.observations.main_phase_ends_ns = [self.environment.now_ns()]
 
     async def _run_lasting_faults(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
         """Start the lasting faults, if any, end all others, and record which keys the cluster then fails to serve."""
-        test, began_ns = self.test, self.findings.began_ns or 0
+        test, began_ns = self.test, self.observations.began_ns or 0
         if lasting := [fault for fault in faults if fault.is_lasting]:
             recorded = explicit_schedule.lasting_generator(test.schedule or (), began_ns)
             at_random = random_schedule.lasting_generator(lasting, Random(f"{test.seed}/lasting"))
@@ -233,8 +233,8 @@ class Session:
             await driver.drive(nemesis(recorded or at_random))
             await driver.drive(nemesis(random_schedule.final_generator(transient)))
             deadline_ns = self._deadline_ns(test.recovery_limit_s)
-            self.findings.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
-            self.findings.lacked_members_under_lasting_faults = not self.environment.members.is_complete
+            self.observations.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
+            self.observations.lacked_members_under_lasting_faults = not self.environment.members.is_complete
 
     async def _heal(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> Problem | None:
         """End all faults. Return the problem if the cluster does not get all of its members back in time.
@@ -255,24 +255,24 @@ class Session:
         Failed operations are retried, since the leader may change at any time. If both succeed, the system's own probe
         runs with a fresh `limit_s`. Nodes that another process has killed are recorded too.
         """
-        findings, deadline_ns = self.findings, self._deadline_ns(limit_s)
-        findings.unrecovered = await cluster.wait_healthy(limit_s)
+        observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
+        observations.unrecovered = await cluster.wait_healthy(limit_s)
         if self.environment.has_processes:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
             reserve_s = min(_MIN_FINAL_ATTEMPTS * self.test.operation_timeout_s, limit_s)
-            deadline_ns = 0 if findings.unrecovered else max(deadline_ns, self._deadline_ns(reserve_s))
-        findings.unserved = await self._request_all_keys(driver, deadline_ns)
-        if not (findings.unrecovered or findings.unserved):
+            deadline_ns = 0 if observations.unrecovered else max(deadline_ns, self._deadline_ns(reserve_s))
+        observations.unserved = await self._request_all_keys(driver, deadline_ns)
+        if not (observations.unrecovered or observations.unserved):
             await self._read_after_convergence(driver)
             connections = self.environment.admin_connections
-            findings.unrecovered = await connections.call_adapter(
+            observations.unrecovered = await connections.call_adapter(
                 self.system.probe_after_recovery, connections, limit_s
             )
-        if findings.unrecovered or findings.unserved:
+        if observations.unrecovered or observations.unserved:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
-        killed = await foreign_processes.describe_external_kills(self.environment)
-        findings.interference = findings.interference or killed
+        killed = await external_interference.describe_external_kills(self.environment)
+        observations.interference = observations.interference or killed
 
     async def _run_closing_faults(
         self, cluster: Cluster, driver: Driver, faults: Sequence[RecurringFault], limit_s: float
@@ -284,8 +284,8 @@ class Session:
 
     async def _run_custom_checks(self) -> None:
         """Run the adapter's checks, if it has any. They need nodes with logs and addresses."""
-        if self.findings.custom_checks and self.environment.has_processes:
-            self.findings.custom_checks = await run_custom_checks(
+        if self.observations.custom_checks and self.environment.has_processes:
+            self.observations.custom_checks = await run_custom_checks(
                 self.system, self.environment, self.recorder.events(), self.directory.path, self._has_recovered
             )
 
@@ -296,7 +296,7 @@ class Session:
         incomplete.
         """
         try:
-            self.findings.layer_failure = await self.environment.find_layer_failure(is_final=True)
+            self.observations.layer_failure = await self.environment.find_layer_failure(is_final=True)
             await stop_abandoned_faults(self.environment)
             await self._fetch_logs()
         finally:
@@ -319,24 +319,24 @@ class Session:
     def _should_end_early(self) -> bool:
         """Return whether the test is to fail fast, and a violation has become visible."""
         if self.test.fail_fast and self._violation_watch.poll():
-            self.findings.ended_early_ns = self._violation_watch.seen_ns
+            self.observations.ended_early_ns = self._violation_watch.seen_ns
         return self._has_ended_early()
 
     def _has_ended_early(self) -> bool:
-        return self.findings.ended_early_ns is not None
+        return self.observations.ended_early_ns is not None
 
     async def _fetch_logs(self) -> None:
         """Copy the logs and traces to the run's directory, and record what the check of the logs needs."""
         await self.environment.fetch(self.directory.path)
-        self.findings.logs = measure_logs(self.directory.path, self.test.nodes, self.system.logs)
-        self.findings.disk_error_output = self.environment.disk_error_output()
+        self.observations.logs = measure_logs(self.directory.path, self.test.nodes, self.system.logs)
+        self.observations.disk_error_output = self.environment.disk_error_output()
 
     async def _collect_exits(self) -> None:
         """Record the exits of nodes, and the stall limit."""
         if self.system.node_exit_is_failure or self.environment.has_processes:
             await self._exit_watch.poll()
-            self.findings.exits = [*self._exit_watch.exits]
-        self.findings.stall_limit_s = self.system.stall_limit_s
+            self.observations.exits = [*self._exit_watch.exits]
+        self.observations.stall_limit_s = self.system.stall_limit_s
 
     async def _end_faults(self, driver: Driver, faults: Sequence[RecurringFault]) -> None:
         """End these faults, and start the nodes that have exited in a way that the adapter expects.
@@ -348,7 +348,7 @@ class Session:
         if self.system.expected_exits and environment.has_processes:
             await self._exit_watch.poll()
             last_exits = {node_exit.node: node_exit for node_exit in self._exit_watch.exits}
-            is_expected = self.findings.exit_policy.is_expected
+            is_expected = self.observations.exit_policy.is_expected
             await environment.on_all(
                 [node for node, last in last_exits.items() if is_expected(last)], environment.start
             )
@@ -371,7 +371,7 @@ class Session:
         Also sets `_has_unhealed_fault`, which suppresses the closing faults.
         """
         self._has_unhealed_fault = any(fault.undo_error for fault in recorded_faults(self.recorder.events()))
-        killed = await foreign_processes.describe_external_kills(self.environment)
+        killed = await external_interference.describe_external_kills(self.environment)
         events, limit_s = self.recorder.events(), self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
         if is_futile or availability_from_history.find_never_answered(events) or membership_problem:
@@ -387,12 +387,12 @@ class Session:
             return availability_from_history.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
-    async def _collect_findings(self, workers: Sequence[Worker]) -> None:
+    async def _collect_observations(self, workers: Sequence[Worker]) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
-        self.findings.blocking = await self.environment.call_adapter(self.system.finish)
+        self.observations.blocking = await self.environment.call_adapter(self.system.finish)
 
     def _select_closing_faults(self, faults: Sequence[RecurringFault]) -> list[str]:
         """Return the names of the faults to inject once more after recovery.
@@ -416,7 +416,7 @@ class Session:
             fault.fault.name for fault in faults if fault.fault.is_triggered and fault.fault.name in selected_by_all
         ]:
             if not any(fault.name == name for fault in recorded_faults(events)):
-                self.findings.skipped = {**self.findings.skipped, name: "no trace event triggered it in time"}
+                self.observations.skipped = {**self.observations.skipped, name: "no trace event triggered it in time"}
 
     async def _drive_workload(self, driver: Driver, faults: Sequence[RecurringFault], began_ns: int) -> None:
         """Run faults and operations until the time limit, and until all scripted operations have completed.
@@ -457,13 +457,13 @@ class Session:
         )
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
-        """Return the test's faults that can be injected here, and record the others in `findings.skipped`.
+        """Return the test's faults that can be injected here, and record the others in `observations.skipped`.
 
         Raises `UsageError` if an explicitly named one cannot be injected.
         """
         environment, obstacles = self.environment, await self.environment.find_obstacles()
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
-        faults, self.findings.skipped = select_run_faults(
+        faults, self.observations.skipped = select_run_faults(
             test, self.system, environment.name, environment.capabilities, obstacles
         )
         return faults
@@ -503,7 +503,7 @@ class Session:
     @property
     def _has_recovered(self) -> bool:
         """Whether all faults were healed, and the cluster then became healthy and served every key."""
-        return not (self._has_unhealed_fault or self.findings.unrecovered or self.findings.unserved)
+        return not (self._has_unhealed_fault or self.observations.unrecovered or self.observations.unserved)
 
     @property
     def _pace(self) -> Pace:

@@ -7,5 +7,5 @@ The modules here shrink in the simulator, and `real_nodes` shrinks on fresh clus
 `search` decides what to try next. `random_candidates` generates short tests from the recorded faults, and
 `smaller_variants` makes a failing test smaller; both are pure. `attempt` runs and checks one candidate, and
 `worker_pool` runs attempts in parallel within the CPU budget. For users' programs, `program_search` changes the order
-of the search, and `program_limits` counts the CPU time of their processes.
+of the search, and `program_cpu_limit` counts the CPU time of their processes.
 """

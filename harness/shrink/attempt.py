@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.generator.scheduled import ScheduledOperation
+from splitbrain.harness.generator.explicit_operations import ScheduledOperation
 from splitbrain.harness.run import failure_timeline
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import read_artefact
-from splitbrain.harness.run.replay_outcomes import find_recurrence
+from splitbrain.harness.run.reproduction_rate import find_recurrence
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.shrink.worker_pool import RefusedError, measure_cpu_s

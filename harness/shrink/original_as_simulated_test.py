@@ -17,7 +17,7 @@ from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.choose_environment import require_possible
 from splitbrain.harness.run.refuse_untrusted_options import with_code
 from splitbrain.harness.run.replay_artefact import Artefact
-from splitbrain.harness.run.simulated_faults import list_simulated_kinds
+from splitbrain.harness.run.simulator_capabilities import list_simulated_kinds
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness.generator.scheduled import Operations, ScheduledOperation
+from splitbrain.harness.generator.explicit_operations import Operations, ScheduledOperation
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.test import Test, node_names, with_schedule

@@ -1,7 +1,7 @@
 """A pool of processes that run candidates, with accounting of their CPU time.
 
 The kernel kills a process whose candidate exceeds its CPU budget, so neither a slow run nor a hung one can overrun the
-total budget. A candidate with simulated programs is interrupted instead (`program_limits`).
+total budget. A candidate with simulated programs is interrupted instead (`program_cpu_limit`).
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def measure_cpu_s(has_programs: bool) -> float:
     """Return the CPU time of this process, including that of its simulated programs if it has any."""
     if not has_programs:
         return time.process_time()
-    from splitbrain.harness.shrink.program_limits import measure_total_cpu_s
+    from splitbrain.harness.shrink.program_cpu_limit import measure_total_cpu_s
 
     return measure_total_cpu_s()
 
@@ -166,7 +166,7 @@ def _run_or_die(call: Callable[[], object], budget_s: float) -> _Outcome:
 
 def _run_programs(connection: Connection, call: Callable[[], object], budget_s: float) -> _Outcome:
     """Make the call. It is interrupted if it exceeds its CPU budget, or if the parent no longer waits for it."""
-    from splitbrain.harness.shrink.program_limits import interrupt_after
+    from splitbrain.harness.shrink.program_cpu_limit import interrupt_after
 
     with suppress(KeyboardInterrupt), interrupt_after(budget_s, connection.poll):
         return _run_call(call)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.sim_programs.escapes import CannotSimulate
+from splitbrain.harness.environments.sim_programs.escape_errors import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
@@ -193,6 +193,6 @@ def run_smoke_test(
         raise
     finally:
         smoke_test.close_history()
-    if smoke_test.findings.failure is not None:
-        raise EnvironmentFailure(smoke_test.findings.failure)
+    if smoke_test.observations.failure is not None:
+        raise EnvironmentFailure(smoke_test.observations.failure)
     return list(smoke_test.results.values())

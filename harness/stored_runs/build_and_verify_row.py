@@ -16,6 +16,7 @@ from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment, load_assignment, load_row
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, FINISHED_OUTCOMES, Outcome, Row
+from splitbrain.harness.stored_runs.run_statistics import Facts, read_facts
 from splitbrain.harness.stored_runs.saved_run import (
     SavedResults,
     SavedTest,
@@ -24,7 +25,6 @@ from splitbrain.harness.stored_runs.saved_run import (
     read_results,
     read_test,
 )
-from splitbrain.harness.stored_runs.single_run_facts import Facts, read_facts
 from splitbrain.harness.untrusted_files import BadRecord, MissingRecord
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.generator.scheduled import Operations, ScheduledOperation
+from splitbrain.harness.generator.explicit_operations import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.scenario_file import load_scenario

@@ -20,7 +20,7 @@ from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.systems.client import Client, Indefinite
-from splitbrain.harness.workloads.object_base import ObjectWorkload
+from splitbrain.harness.workloads.random_operations_base import ObjectWorkload
 from splitbrain.harness.workloads.rate_and_worker_groups import Pace
 
 MIN_REFUSALS = 3

@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Violation as Violation
     from splitbrain.harness.environments.node_location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
+    from splitbrain.harness.generator.explicit_operations import ScheduledOperation as ScheduledOperation
     from splitbrain.harness.generator.interpreter import Completion as Completion
-    from splitbrain.harness.generator.scheduled import ScheduledOperation as ScheduledOperation
     from splitbrain.harness.nemesis.explicit_schedule import FaultWindow as FaultWindow
     from splitbrain.harness.systems.base import NodeStatus as NodeStatus
     from splitbrain.harness.systems.base import System as System
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.testing.run import Run as Run
     from splitbrain.harness.testing.run import simulate as simulate
     from splitbrain.harness.workloads.base import Workload as Workload
-    from splitbrain.harness.workloads.object_base import ObjectWorkload as ObjectWorkload
+    from splitbrain.harness.workloads.random_operations_base import ObjectWorkload as ObjectWorkload
 
     __version__: str
 
@@ -70,7 +70,7 @@ _MODULES = {
     "harness.environments.node_location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
-    "harness.generator.scheduled": ("ScheduledOperation",),
+    "harness.generator.explicit_operations": ("ScheduledOperation",),
     "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
@@ -81,7 +81,7 @@ _MODULES = {
     "harness.testing.run": ("Run", "simulate"),
     "harness.version": ("__version__",),
     "harness.workloads.base": ("Workload",),
-    "harness.workloads.object_base": ("ObjectWorkload",),
+    "harness.workloads.random_operations_base": ("ObjectWorkload",),
 }
 _MODULE_BY_NAME = {name: module for module, names in _MODULES.items() for name in names}
 """The module of each public name. It is imported on first use, so that `import splitbrain` is fast."""

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, models
-from splitbrain.checkers.anomalies.signature_parts import find_violated_rule
+from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.find_further_violations import find_all_violations
 from splitbrain.checkers.linearizability.engine_result import Answer

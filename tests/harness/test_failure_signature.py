@@ -17,6 +17,7 @@ from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.liveness_violations import (
     crash_violation,
@@ -24,7 +25,6 @@ from splitbrain.harness.run.liveness_violations import (
     unhealthy_violation,
     unserved_violation,
 )
-from splitbrain.harness.run.node_exits import Exit
 from splitbrain.harness.systems.base import Problem
 
 

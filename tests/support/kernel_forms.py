@@ -9,18 +9,20 @@ from importlib import import_module, reload
 import pytest
 
 from splitbrain import checkers
-from splitbrain.checkers.kernels import extensions, status
+from splitbrain.checkers.kernels import compilation_status, extension_loader
 
 
 @cache
 def list_replacements():
     """Return (module, name, source form) for every name in the checker that refers to a compiled kernel."""
-    modules = [import_module(found.name) for found in pkgutil.walk_packages(checkers.__path__, extensions.CHECKERS)]
-    names = dict.fromkeys(name for names in extensions.SOURCES.values() for name in names)
-    kernels = [sys.modules[extensions.CHECKERS + name] for name in names]
+    modules = [
+        import_module(found.name) for found in pkgutil.walk_packages(checkers.__path__, extension_loader.CHECKERS)
+    ]
+    names = dict.fromkeys(name for names in extension_loader.SOURCES.values() for name in names)
+    kernels = [sys.modules[extension_loader.CHECKERS + name] for name in names]
     loaded = {module: dict(vars(module)) for module in kernels}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(extensions, "load_extension", lambda _: None)
+        patch.setattr(extension_loader, "load_extension", lambda _: None)
         sources = {name: value for module in loaded for name, value in vars(reload(module)).items()}
     for module, contents in loaded.items():
         vars(module).update(contents)
@@ -28,7 +30,7 @@ def list_replacements():
         (module, name, sources[value.__name__])
         for module in modules
         for name, value in vars(module).items()
-        if str(getattr(value, "__module__", "")).startswith(extensions.PACKAGE)
+        if str(getattr(value, "__module__", "")).startswith(extension_loader.PACKAGE)
     ]
 
 
@@ -41,7 +43,7 @@ def uncompiled(same_engines=False):
     with pytest.MonkeyPatch.context() as patch:
         for module, name, source in list_replacements():
             patch.setattr(module, name, source)
-        patch.setattr(status, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
+        patch.setattr(compilation_status, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
         if not same_engines:
-            patch.setattr(extensions, "load_extension", lambda _: None)
+            patch.setattr(extension_loader, "load_extension", lambda _: None)
         yield

@@ -21,8 +21,8 @@ from splitbrain.checkers.formats.kernels.edn_values import (
     skip_gap,
     skip_token,
 )
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Object, Word, WritableBytes
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Object, Word, WritableBytes
 
 UNDERSCORE, LETTER_A, LETTER_I, LETTER_L, LETTER_N, LETTER_U, LETTER_Z = b"_ailnuz"
 LOWER_CASE_BIT = 32

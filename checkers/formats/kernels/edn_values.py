@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.formats.edn_atoms import parse_atom, parse_string
 from splitbrain.checkers.formats.edn_parser import build_map, build_set
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Bytes, Object, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, filled
 
 TAB, NEWLINE, RETURN, SPACE, COMMA, QUOTE, BACKSLASH, HASH, COLON, MINUS, ZERO, NINE = b'\t\n\r ,"\\#:-09'
 OPEN_VECTOR, CLOSE_VECTOR, OPEN_LIST, CLOSE_LIST, OPEN_MAP, CLOSE_MAP = b"[](){}"

@@ -1,4 +1,4 @@
-"""Read the operations of history.txt and jepsen.log. `regular_lines` says which lines are regular."""
+"""Read the operations of history.txt and jepsen.log. `log_fast_path` says which lines are regular."""
 
 from dataclasses import dataclass
 
@@ -18,8 +18,8 @@ from splitbrain.checkers.formats.kernels.edn_values import (
     require,
 )
 from splitbrain.checkers.history.operation import MISSING
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Object, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Object, Word
 
 
 @cython.cclass

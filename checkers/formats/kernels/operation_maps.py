@@ -1,4 +1,4 @@
-"""Read the operation maps of a history in EDN. `regular_maps` says which maps are regular."""
+"""Read the operation maps of a history in EDN. `edn_fast_path` says which maps are regular."""
 
 from dataclasses import dataclass
 
@@ -29,8 +29,8 @@ from splitbrain.checkers.formats.kernels.edn_values import (
 )
 from splitbrain.checkers.history.hashable_values import freeze
 from splitbrain.checkers.history.operation import MISSING
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import ONE, Object, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import ONE, Object, Word
 
 TYPE_FIELD, F_FIELD, PROCESS_FIELD, TIME_FIELD, INDEX_FIELD, VALUE_FIELD, KEY_FIELD, ERROR_FIELD = range(8)
 REQUIRED_FIELDS = 1 << TYPE_FIELD | 1 << F_FIELD | 1 << PROCESS_FIELD

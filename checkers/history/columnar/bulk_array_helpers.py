@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar import column_kernels
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 
 if TYPE_CHECKING:
     Integers = array[int]

@@ -1,8 +1,8 @@
 """The inner loops of `bulk_array_helpers`."""
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import HalfWords, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import HalfWords, Word, Words, filled
 
 
 @cython.ccall

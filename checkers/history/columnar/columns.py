@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, renumber
 from splitbrain.checkers.history.columnar.column_kernels import find_pending, select_events
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
 
 MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on each access
 

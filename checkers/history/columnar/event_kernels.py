@@ -13,8 +13,8 @@ from splitbrain.checkers.history.columnar.codes import (
     TYPE_BITS,
 )
 from splitbrain.checkers.history.operation import MISSING
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, HalfWords, Object, Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, HalfWords, Object, Word, Words
 
 
 @cython.ccall

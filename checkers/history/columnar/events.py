@@ -22,10 +22,10 @@ from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
+from splitbrain.checkers.history.mixed_time_formats import TimeFormats
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, UNKNOWN_PROCESS, Event, HistoryError, Key
-from splitbrain.checkers.history.time_formats import TimeFormats
-from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.history.timestamp_parser import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
+from splitbrain.checkers.kernels.c_types import Words, filled
 
 if TYPE_CHECKING:
     Integers = array[int]

@@ -12,8 +12,8 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, map_columns
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Object, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Object, Words, filled
 
 SHAPE, BEGIN, END, ROW = range(4)  # the offsets of the fields in a row, and the size of a row
 

@@ -26,7 +26,7 @@ from splitbrain.checkers.history.hashable_values import (
     freeze,
     freeze_plain_lists,
 )
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
 
 Code = int
 SIMPLE = frozenset({int, str, NoneType})

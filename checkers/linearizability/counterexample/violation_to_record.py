@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.checkers.anomalies.signature_parts import find_violated_rule
+from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
 from splitbrain.checkers.history.display import UPDATES, format_value, has_result
 from splitbrain.checkers.history.display_times import TimeFormatter
 from splitbrain.checkers.history.hashable_values import to_json_value

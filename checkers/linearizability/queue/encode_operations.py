@@ -10,7 +10,7 @@ from splitbrain.checkers.history.columnar.codes import NONE_CODE
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.linearizability.queue.encode_operations_kernel import encode_recording, mark_empty
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State

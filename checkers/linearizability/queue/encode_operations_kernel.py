@@ -1,8 +1,8 @@
 """The inner loops that encode the operations of a queue or stack as roles and values."""
 
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, NONE_CODE, OK, TYPE, TYPE_BITS
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, HalfWords, Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, HalfWords, Word, Words
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, EMPTY, IGNORED, REMOVE
 
 

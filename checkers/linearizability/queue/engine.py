@@ -17,7 +17,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
-from splitbrain.checkers.kernels.words import WORD_BYTES, Words, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, filled
 from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_common as k

@@ -1,7 +1,7 @@
 """A binary min-heap of integers by key, in an array whose element 0 is its size."""
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Word, Words
 
 KEY_SHIFT = 32  # an item is a key and a number in one word
 NUMBER = (1 << KEY_SHIFT) - 1

@@ -17,8 +17,8 @@ blocked by all older ones, so removing the oldest never wastes an indeterminate 
 
 from dataclasses import dataclass
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.queue.min_heap import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,

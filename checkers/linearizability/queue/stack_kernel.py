@@ -21,8 +21,8 @@ found the stack empty.
 from dataclasses import dataclass
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.queue.sweep_common import (
     ADD,
     EMPTY,

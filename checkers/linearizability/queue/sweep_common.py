@@ -13,8 +13,8 @@ read the clock in between.
 from dataclasses import dataclass
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words
 
 IGNORED, ADD, REMOVE, EMPTY, INDETERMINATE = range(5)  # roles; the last two are removals without a value
 FIFO, LIFO, PRIORITY, UNORDERED = range(4)

@@ -29,7 +29,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import (
     sort_indexes,
 )
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
 from splitbrain.checkers.linearizability.register.encode_operations import (

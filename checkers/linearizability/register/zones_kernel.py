@@ -4,8 +4,8 @@ An operation is its index in call order, a value is a number, and INIT stands fo
 value. `call` and `ret` hold the ranks of each operation's call and return.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words
 
 READ, WRITE, CAS = 0, 1, 2
 NONE, INIT, MANY = -1, -2, -3

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.kernels.extensions import is_compiled
+from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
 from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory

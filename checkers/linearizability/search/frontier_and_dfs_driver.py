@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, estimate_size
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.kernels.extensions import is_compiled
-from splitbrain.checkers.kernels.words import WORD_BYTES
+from splitbrain.checkers.kernels.c_types import WORD_BYTES
+from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.prechecks import UNSATISFIABLE, find_unsatisfiable
 from splitbrain.checkers.linearizability.search.history_layout import Layout, States

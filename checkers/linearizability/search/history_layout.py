@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.kernels.words import WORD_BYTES
+from splitbrain.checkers.kernels.c_types import WORD_BYTES
 from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import advance_key, load_history, search_keys
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,

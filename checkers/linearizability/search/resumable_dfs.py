@@ -11,7 +11,7 @@ from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.hashable_values import exact_key
-from splitbrain.checkers.kernels.words import WORD_BYTES, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, filled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.kernels import dfs as k
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE

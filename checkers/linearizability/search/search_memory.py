@@ -1,7 +1,7 @@
 """Allocate and enlarge the arrays of a frontier search."""
 
 from splitbrain.checkers.budget import check_deadline
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import GROUPS, Sizes, compute_lengths
 
 CHUNK_WORDS = 1 << 20  # clearing gigabytes at once would take seconds

@@ -4,7 +4,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.string_buffer import StringTable, encode
 from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.string_trie import ROOT, UNSEEN_NODE
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation

@@ -9,7 +9,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.words import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation

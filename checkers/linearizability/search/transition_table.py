@@ -12,7 +12,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.words import filled
+from splitbrain.checkers.kernels.c_types import filled
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import (

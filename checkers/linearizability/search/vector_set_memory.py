@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
-from splitbrain.checkers.kernels.words import WORD_BYTES, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, filled
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 

@@ -9,8 +9,8 @@ to the next barrier.
 from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
     FREE,
     NONE,

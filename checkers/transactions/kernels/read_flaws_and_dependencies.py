@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, OK
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
 
 WRITE, READ, UNANSWERED = range(3)
 WW, WR, RW, PROCESS, REALTIME, FREE = range(6)

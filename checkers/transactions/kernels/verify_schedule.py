@@ -5,8 +5,8 @@ A schedule has t where transaction t takes its snapshot, and ~t where it commits
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.codes import FAIL, OK
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, READ, WRITE, Table
 
 

@@ -17,9 +17,9 @@ from random import Random
 from .. import mount_namespaces
 from . import corruption, power_loss
 from .connection import Connection
-from .covered_directory import export_disk, load_disk
 from .faults import Faults
 from .handlers import build_handlers
+from .import_export import export_disk, load_disk
 from .inodes import format_path
 from .mount import abort_requests, mount
 from .node_ids import NodeIds

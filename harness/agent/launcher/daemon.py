@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .. import control_socket, mount_namespaces
-from ..clock_layer.layer import ClockLayer
+from ..clock_layer.syscall_handlers import ClockLayer
 from . import launch_aarch64, launch_x86_64
 from .notifications import Listener, Notification, run_in_thread
 from .seccomp_filter import INSTRUCTION, Abi, Rule, SystemCall, compile_filter

@@ -26,7 +26,7 @@ from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.unmodified_image import UnmodifiedImageEnvironment
+from splitbrain.harness.environments.docker.whole_container_base import UnmodifiedImageEnvironment
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System

@@ -1,4 +1,4 @@
-"""Call the adapter's code in its own simulated process, which `adapter_side` implements."""
+"""Call the adapter's code in its own simulated process, which `adapter_main` implements."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from typing import Any, Final, TypeVar
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.loop import SimFuture
-from splitbrain.harness.environments.sim_programs import adapter_side
-from splitbrain.harness.environments.sim_programs.adapter_side import ENVIRONMENT, SYSTEM, AdapterSide
+from splitbrain.harness.environments.sim_programs import adapter_main
+from splitbrain.harness.environments.sim_programs.adapter_main import ENVIRONMENT, SYSTEM, AdapterSide
 from splitbrain.harness.environments.sim_programs.disk import HostDisk
 from splitbrain.harness.environments.sim_programs.host import Host
 from splitbrain.harness.environments.sim_programs.launch import Launch
 from splitbrain.harness.environments.sim_programs.preloads import find_installed_imports
-from splitbrain.harness.environments.sim_programs.program import Program
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand
+from splitbrain.harness.environments.sim_programs.simulated_process import Program
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import HARNESS_SOCKET_ID
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import System
@@ -29,7 +29,7 @@ from splitbrain.harness.systems.base import System
 T = TypeVar("T")
 
 _HARNESS_MODULES: Final = (
-    adapter_side.__name__,
+    adapter_main.__name__,
     "splitbrain.harness.systems.form_and_observe_cluster",
     "splitbrain.harness.systems.user_client_wrapper",
 )
@@ -91,7 +91,7 @@ class _CallWriter(pickle.Pickler):
 def _prepare_launch(host: Host, system: System) -> Launch:
     """Return how to start the process, with the harness's working directory and search path."""
     launcher, search_path = host.simulation.launcher, [os.path.abspath(place) for place in sys.path]
-    arguments = ["-c", f"import {adapter_side.__name__} as side; side.main()", *search_path]
+    arguments = ["-c", f"import {adapter_main.__name__} as side; side.main()", *search_path]
     # The harness may have been imported from a directory that a new interpreter would not search.
     variables = {"PYTHONPATH": ":".join([str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")])}
     interpreter, _ = launcher.describe_interpreter(PythonCommand(sys.executable, (), arguments, variables))

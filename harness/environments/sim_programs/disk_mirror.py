@@ -17,7 +17,7 @@ from typing import Final
 
 from splitbrain.harness.agent.disk_layer import power_loss
 from splitbrain.harness.agent.disk_layer.backing_store import BackingStore, find_extents
-from splitbrain.harness.agent.disk_layer.covered_directory import export_disk
+from splitbrain.harness.agent.disk_layer.import_export import export_disk
 from splitbrain.harness.agent.disk_layer.inodes import Attributes, Directory, Inode
 from splitbrain.harness.agent.disk_layer.volatile_disk import VolatileDisk
 from splitbrain.harness.agent.disk_layer.volatile_file import PAGE_SIZE, File

@@ -17,9 +17,9 @@ from splitbrain.harness.agent import libc
 from splitbrain.harness.agent.clock_layer.vdso import find_functions
 from splitbrain.harness.agent.launcher.notifications import Listener
 from splitbrain.harness.environments.sim_programs import system_calls
-from splitbrain.harness.environments.sim_programs.availability import describe_unsupported_python
-from splitbrain.harness.environments.sim_programs.escapes import EscapeError
-from splitbrain.harness.environments.sim_programs.lockstep import Channel, SharedFiles
+from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
+from splitbrain.harness.environments.sim_programs.platform_support import describe_unsupported_python
+from splitbrain.harness.environments.sim_programs.process_channel import Channel, SharedFiles
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel import protocol
 from splitbrain.harness.errors import EnvironmentFailure

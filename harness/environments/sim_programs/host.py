@@ -10,15 +10,15 @@ from random import Random
 from typing import Final, NamedTuple
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.printed_lines import PrintedLine
+from splitbrain.harness.environments.program_output_file import PrintedLine
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim_programs.clock import HostClock
 from splitbrain.harness.environments.sim_programs.disk import HostDisk
 from splitbrain.harness.environments.sim_programs.disk_mirror import FileId, identify
+from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles
 from splitbrain.harness.environments.sim_programs.host_output import HostOutput
 from splitbrain.harness.environments.sim_programs.launch import Launcher
-from splitbrain.harness.environments.sim_programs.opened_files import OpenedFiles
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.sim_programs.transport import Transport
 

@@ -23,7 +23,7 @@ from splitbrain.harness.agent.launcher.seccomp_filter import (
     argument_equals,
     compile_filter,
 )
-from splitbrain.harness.environments.sim_programs.escapes import EscapeError
+from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import FIRST_VIRTUAL_FD
 
 _POLL, _CLONE, _FUTEX, _GETRANDOM, _PWRITEV2 = 7, 56, 202, 318, 328

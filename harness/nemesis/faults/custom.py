@@ -13,8 +13,8 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
-from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _ABANDONED_STOP_S = 10.0

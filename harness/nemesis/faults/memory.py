@@ -7,9 +7,9 @@ from random import Random
 from splitbrain.harness.agent.measurement_types import MemoryUse
 from splitbrain.harness.environments.base import Capability, FaultActions
 from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import size_megabytes
-from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _MIN_ALLOCATED_FRACTION = 0.9

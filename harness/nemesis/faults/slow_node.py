@@ -11,9 +11,9 @@ from splitbrain.harness.agent.measurement_types import CpuQuota, Slowdown
 from splitbrain.harness.environments.base import Capability, FaultActions
 from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import share, time_ms
-from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _MIN_OBSERVED_FRACTION = 0.5

@@ -20,8 +20,8 @@ from splitbrain.harness.nemesis.evidence import describe_missing_filters, descri
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
 from splitbrain.harness.nemesis.faults.pause import Paused
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
-from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 
 

@@ -8,8 +8,8 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
-from splitbrain.harness.nemesis.record import Evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, NoTargetLeftError, choose_nodes
 
 

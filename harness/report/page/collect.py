@@ -19,8 +19,8 @@ from splitbrain.checkers.formats.open_file import resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck, ModelResult
-from splitbrain.checkers.inference.confirm_verdict import check_and_confirm
 from splitbrain.checkers.inference.parse_init_option import InitialValue
+from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm
 from splitbrain.checkers.linearizability.counterexample import violation_to_record
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import normalize_history
@@ -44,7 +44,13 @@ from splitbrain.harness.report.page.chart_data_types import (
     Period,
 )
 from splitbrain.harness.report.page.document import PageText, render_run_page
-from splitbrain.harness.report.page.evidence import (
+from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
+from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
+from splitbrain.harness.report.page.operation_time_arrays import Spans
+from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
+from splitbrain.harness.report.page.series import compute_series
+from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
+from splitbrain.harness.report.page.verdict_section import (
     render_additional_violation,
     render_counterexample,
     render_failed_check,
@@ -52,12 +58,6 @@ from splitbrain.harness.report.page.evidence import (
     render_timeline,
     render_tolerated_exits,
 )
-from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
-from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
-from splitbrain.harness.report.page.operation_spans import Spans
-from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
-from splitbrain.harness.report.page.series import compute_series
-from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
 from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.cited_log_line import find_cited_line

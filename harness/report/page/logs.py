@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.environments.printed_lines import read_printed_lines
+from splitbrain.harness.environments.program_output_file import read_printed_lines
 from splitbrain.harness.report.page.chart_data_types import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
 from splitbrain.harness.run.cited_log_line import CitedLine, find_printed_s

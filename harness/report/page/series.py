@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from splitbrain.harness.report.page.chart_data_types import Curve, Series
-from splitbrain.harness.report.page.operation_spans import Spans
+from splitbrain.harness.report.page.operation_time_arrays import Spans
 
 _MAX_BUCKETS, _MIN_BUCKETS, _OPERATIONS_PER_BUCKET = 200, 50, 25
 """Within these bounds, the number of buckets is chosen so that each has enough operations for meaningful quantiles."""

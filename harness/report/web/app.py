@@ -42,7 +42,7 @@ from splitbrain.harness.report.web.confined_file_access import (
 )
 from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
 from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
-from splitbrain.harness.report.web.run_pages import RunPageRenderer, is_live
+from splitbrain.harness.report.web.render_in_subprocess import RunPageRenderer, is_live
 from splitbrain.harness.report.web.store_index import StoreIndex
 from splitbrain.harness.store import PAGE
 

@@ -14,7 +14,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import first_signature
-from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.run.scenario_rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.search import Outcome

@@ -16,7 +16,7 @@ from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.scenario import list_specs
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.shrink.attempt import Target, violation_ns
-from splitbrain.harness.shrink.real_nodes.suspects import Recording, Span
+from splitbrain.harness.shrink.real_nodes.initial_candidates import Recording, Span
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.saved_run import read_events, read_results
 from splitbrain.harness.systems import SYSTEMS

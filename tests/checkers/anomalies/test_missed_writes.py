@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Operation, check, models
-from splitbrain.checkers.anomalies.signature_parts import find_violated_rule
+from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.find_further_violations import find_all_violations
 from support.sweeps import sweep

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, formats
-from splitbrain.checkers.formats import edn_parser, jepsen_edn, regular_lines, regular_maps
+from splitbrain.checkers.formats import edn_fast_path, edn_parser, jepsen_edn, log_fast_path
 from splitbrain.checkers.formats.batches import flatten
 from splitbrain.checkers.formats.edn_transactions import LazyEdnTable
 from splitbrain.checkers.formats.field_mapping import FieldMapper
@@ -162,7 +162,7 @@ def write_maps(texts):
 def assert_same_values(texts):
     content = write_maps(texts)
     expected = outcome(jepsen_edn.parse_events(BytesIO(content), "h"))
-    assert outcome(flatten(regular_maps.parse_batches([content], FieldMapper("h"), DEFAULT_LIMITS))) == expected
+    assert outcome(flatten(edn_fast_path.parse_batches([content], FieldMapper("h"), DEFAULT_LIMITS))) == expected
     return expected
 
 
@@ -213,7 +213,7 @@ def test_maps(seed):
     limits = pick(random, DEFAULT_LIMITS, FileLimits(nesting=edn_values.MAX_DEPTH, line_bytes=150), rate=0.1)
     general, fast = FieldMapper("h"), FieldMapper("h")
     expected = outcome(jepsen_edn.parse_events(BytesIO(content), "h", limits, general))
-    assert outcome(flatten(regular_maps.parse_batches(to_blocks(random, content), fast, limits))) == expected
+    assert outcome(flatten(edn_fast_path.parse_batches(to_blocks(random, content), fast, limits))) == expected
     assert vars(fast) | {"paths": None, "calls": None} == vars(general) | {"paths": None, "calls": None}
 
 
@@ -230,8 +230,8 @@ def test_lines(parser, line, seed):
         ),
     )
     arguments = "h", random.choice(["error", "drop"]), FileLimits(nesting=random.choice([edn_values.MAX_DEPTH, 1000]))
-    expected = outcome(regular_lines.parse_each_line(BytesIO(content), parser(*arguments)))
-    batches = regular_lines.parse_batches(to_blocks(random, content), parser(*arguments), FieldMapper("h"))
+    expected = outcome(log_fast_path.parse_each_line(BytesIO(content), parser(*arguments)))
+    batches = log_fast_path.parse_batches(to_blocks(random, content), parser(*arguments), FieldMapper("h"))
     assert outcome(flatten(batches)) == expected
 
 
@@ -259,7 +259,7 @@ def test_every_unusual_token_in_a_transaction(template):
 def assert_same_stored_values(texts):
     content, fields = write_maps(texts), FieldMapper("h")
     fields.raw_values = True
-    events = flatten(regular_maps.parse_batches([content], fields, DEFAULT_LIMITS))
+    events = flatten(edn_fast_path.parse_batches([content], fields, DEFAULT_LIMITS))
     if isinstance(error := outcome(jepsen_edn.parse_events(BytesIO(content), "h"))[-1], str):
         assert outcome(events)[-1] == error
         return

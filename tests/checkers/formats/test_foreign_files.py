@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import History, Operation, check, formats, models
-from splitbrain.checkers.history.timestamps import parse_timestamp
+from splitbrain.checkers.history.timestamp_parser import parse_timestamp
 from splitbrain.checkers.inference.initial_value_candidates import candidate_initial_values
 from support.checker_oracle import is_linearizable, register_history
 

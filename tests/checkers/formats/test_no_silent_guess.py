@@ -13,8 +13,8 @@ from splitbrain.checkers import Operation, check, models
 from splitbrain.checkers.budget import BudgetExceededError
 from splitbrain.checkers.formats import open_file
 from splitbrain.checkers.history import History
-from splitbrain.checkers.inference import confirm_results
-from splitbrain.checkers.inference.update_results import apply_meanings
+from splitbrain.checkers.inference import return_value_ambiguity
+from splitbrain.checkers.inference.return_value_models import apply_meanings
 from support.check_command import run
 from support.tables import table
 
@@ -356,7 +356,7 @@ def test_a_check_of_results_that_runs_out_of_time_is_unknown(expect, monkeypatch
     def spend_all(check, verdict):
         raise BudgetExceededError("the time budget is spent")
 
-    monkeypatch.setattr(confirm_results, "require_budget", spend_all)
+    monkeypatch.setattr(return_value_ambiguity, "require_budget", spend_all)
     expect(table("f,value,result", "write,1,", "write,2,1"), 2, "other readings are not ruled out")
 
 

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.agent.fault_daemons import has_spare_memory
+from splitbrain.harness.agent.background_faults import has_spare_memory
 from splitbrain.harness.agent.iptables_chains import FilterError, Filters
 from splitbrain.harness.agent.iptables_rules import drop_rules
 from splitbrain.harness.agent.link_probes import Probe

@@ -157,11 +157,11 @@ def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_pa
 def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
     from splitbrain.harness.campaign import dask_pool
     from splitbrain.harness.campaign.record_run_exit import recover_killed_run
-    from splitbrain.harness.run import check_state_file
+    from splitbrain.harness.run import violation_marker
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
-    check_state_file.reserve(tmp_path)
+    violation_marker.reserve(tmp_path)
     (tmp_path / "history.jsonl").symlink_to("/dev/full")
     packed = dask_pool.pack_run(dask_pool.RemoteRun(Rows()("invalid"), {"history.jsonl": b"{}", "results.json": b"{}"}))
     with pytest.raises(OSError, match="No space left"):

@@ -20,8 +20,8 @@ from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST
 from splitbrain.harness.campaign.runner import write_summary
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import check_state_file, runner
-from splitbrain.harness.run.check_state_file import CheckState
+from splitbrain.harness.run import runner, violation_marker
+from splitbrain.harness.run.violation_marker import CheckState
 from splitbrain.harness.stored_runs.job_and_row_files import load_assignment, load_row
 from splitbrain.harness.stored_runs.sqlite_index import open_catalogue
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
@@ -139,19 +139,19 @@ def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_
 
     run = tmp_path / "run"
     run.mkdir()
-    check_state_file.reserve(run)
+    violation_marker.reserve(run)
     monkeypatch.setattr(runner, "_save_results", interrupted)
     assert splitbrain("run", *BROKEN, "--seed", SEEN_BROKEN, "--directory", run)[0] == 130
-    assert check_state_file.read(run) is CheckState.VIOLATION
+    assert violation_marker.read(run) is CheckState.VIOLATION
 
 
 @pytest.mark.parametrize("is_deterministic", [True, False])
 def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_path, is_deterministic):
-    check_state_file.reserve(tmp_path)
-    with suppress(KeyboardInterrupt), check_state_file.checking(tmp_path, is_deterministic):
-        assert (check_state_file.read(tmp_path) is CheckState.CHECKING) != is_deterministic
+    violation_marker.reserve(tmp_path)
+    with suppress(KeyboardInterrupt), violation_marker.checking(tmp_path, is_deterministic):
+        assert (violation_marker.read(tmp_path) is CheckState.CHECKING) != is_deterministic
         raise KeyboardInterrupt
-    assert check_state_file.read(tmp_path) is CheckState.NO_VIOLATION
+    assert violation_marker.read(tmp_path) is CheckState.NO_VIOLATION
 
 
 def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch):

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate, strategies
 from splitbrain.harness.campaign.delete_generated_files import delete, list_run_files
-from splitbrain.harness.environments.sim_programs import availability
-from splitbrain.harness.environments.sim_programs.lockstep import read_process_state
+from splitbrain.harness.environments.sim_programs import platform_support
+from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run import build_and_run
 from splitbrain.harness.run.replay_artefact import read_artefact
@@ -33,7 +33,9 @@ from splitbrain.harness.testing.run import run_case
 from support import ROOT
 from support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(availability.why_unavailable() is not None, reason="programs cannot be simulated here")
+pytestmark = pytest.mark.skipif(
+    platform_support.why_unavailable() is not None, reason="programs cannot be simulated here"
+)
 
 QUEUE = str(ROOT / "examples" / "job_queue" / "job_queue.py")
 REGISTER = str(ROOT / "examples" / "async_register" / "async_register.py")

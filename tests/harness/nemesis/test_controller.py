@@ -18,8 +18,8 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.partition import Partition
+from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.injection_interface import Injection
-from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
 from splitbrain.harness.run.availability_from_history import is_down
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster

@@ -18,11 +18,11 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.fault_result_rows import fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.nemesis.record import parse_outcome
+from splitbrain.harness.nemesis.history_operations import parse_outcome
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
-from splitbrain.harness.stored_runs.single_run_facts import read_facts
+from splitbrain.harness.stored_runs.run_statistics import read_facts
 
 RUNS = sorted((Path(__file__).parent / "recorded_runs").iterdir())
 every_run = pytest.mark.parametrize("run", RUNS, ids=lambda run: run.name)

@@ -18,6 +18,7 @@ from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Templat
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS as BUILT_IN_FAULTS
 from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
+from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.random_schedule import (
     MAX_ADAPTIVE_OVERTIME_S,
     MAX_EXTENSION_S,
@@ -28,7 +29,6 @@ from splitbrain.harness.nemesis.random_schedule import (
     final_generator,
     random_request,
 )
-from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
 

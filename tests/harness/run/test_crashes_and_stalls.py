@@ -5,10 +5,10 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.nemesis.record import Begun, Ended
-from splitbrain.harness.run.findings import Findings
+from splitbrain.harness.nemesis.history_operations import Begun, Ended
+from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.node_exits import Exit
+from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
@@ -33,10 +33,10 @@ def tried(f, seconds, value=None, **outcome):
     return [{"time": at * S + 1, "process": 0, "f": f, "key": 1, "value": value, **e} for at in seconds for e in ends]
 
 
-def judged(steps, tuning=None, **findings):
+def judged(steps, tuning=None, **observations):
     steps = sorted([*tried("read", [0]), *steps], key=lambda step: step["time"])
     events = [Event(index=index, **step) for index, step in enumerate(steps)]
-    return judge(define_case(seed=1, env="sim", tuning=tuning), Findings(unserved=[], **findings), events, 1)
+    return judge(define_case(seed=1, env="sim", tuning=tuning), Observations(unserved=[], **observations), events, 1)
 
 
 @pytest.mark.parametrize(

@@ -14,10 +14,10 @@ from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature, all_signatures
 from splitbrain.harness.run.exit_check import check_exits
-from splitbrain.harness.run.findings import Findings
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
-from splitbrain.harness.run.node_exits import Exit, ExitPolicy
+from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.run.replay_artefact import first_signature
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
@@ -32,8 +32,8 @@ def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 
     kinds = enumerate(["invoke", "ok"])
     events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
     exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
-    findings = Findings(unserved=[], exits=exits, exit_policy=policy)
-    return judge(define_case(seed=1, nemesis="none"), findings, events, 0)
+    observations = Observations(unserved=[], exits=exits, exit_policy=policy)
+    return judge(define_case(seed=1, nemesis="none"), observations, events, 0)
 
 
 @pytest.mark.parametrize("name", ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGILL", "SIGFPE", "SIGTRAP", "SIGSYS"])

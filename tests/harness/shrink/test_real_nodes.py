@@ -19,9 +19,9 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.run.replay_artefact import build_artefact
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
+from splitbrain.harness.shrink.real_nodes.initial_candidates import Recording, list_candidates
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import Outcome, Search
-from splitbrain.harness.shrink.real_nodes.suspects import Recording, list_candidates
 from splitbrain.harness.store import save
 from splitbrain.harness.test import validate_test
 from splitbrain.harness.testing.define_from_keywords import define_case

@@ -7,8 +7,8 @@ vectors in a pool (see `vector_set`).
 A lookup table follows the last program: its size, its keys in ascending order, and their values.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern_draft
 
 UNKNOWN_STATE, ILLEGAL_STATE = -2, -3  # after a call that returns -1, Cython asks Python whether it raised an exception

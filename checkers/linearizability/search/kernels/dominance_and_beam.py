@@ -5,8 +5,8 @@ dominates the other. Configurations that could dominate each other share a hash 
 generation in which it was filled.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.vector_set import LOW_BITS, mix_bits
 

@@ -23,8 +23,8 @@ A pass with a `width` is a beam search that keeps only the most promising config
 survivor is still a linearization, but an empty frontier proves nothing.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import ONE, Bool, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import ONE, Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE
 from splitbrain.checkers.linearizability.search.kernels.dominance_and_beam import (
     add_to_bucket,

@@ -4,8 +4,8 @@ The key with the fewest operations comes first. The operations of a key are numb
 """
 
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, SHAPE
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words
 from splitbrain.checkers.linearizability.search.kernels.frontier import (
     COMPLETES,
     FINISHED,

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from operator import mul
 from typing import NamedTuple
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Bytes, Object, Word, Words, filled
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, filled
 
 CONFIGURATION_WORDS = 8  # of one configuration, beside one for each class of crashed operations
 SLOT_BITS = 62  # slots in each word of a mask

@@ -5,8 +5,8 @@ record which operations were linearized visibly, and when. Unobserved overwrites
 and get their positions here. Until then they wait in the first `deferred` elements of `slot_operation`.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier import COMPLETES
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE

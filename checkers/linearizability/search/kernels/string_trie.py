@@ -5,8 +5,8 @@ their nodes are. A string that is not a prefix of any of them is UNSEEN_NODE: no
 to it.
 """
 
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Bool, Word
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search, Trie
 
 NO_NODE, UNSEEN_NODE, ROOT = 0, 1, 2  # the root is the empty string

@@ -5,8 +5,8 @@ The table is a hash table with open addressing in one array (key, value, key, va
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW
-from splitbrain.checkers.kernels import cython
-from splitbrain.checkers.kernels.words import Word, Words
+from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
 from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE, follow_string

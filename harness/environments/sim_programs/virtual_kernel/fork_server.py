@@ -21,17 +21,17 @@ from . import (
     clocks,
     confinement,
     descriptor_calls,
-    endpoints,
     environ,
     files,
     host_names,
     polling,
     preloaded_modules,
     processes,
-    program,
     protocol,
+    run_main_module,
     scheduler,
     signals,
+    socket_state,
     sockets,
     threads,
     vdso,
@@ -89,7 +89,7 @@ def _install_kernel(greenlet_directory: str) -> ModuleType:
     sys.path.append(greenlet_directory)  # in case this interpreter has none of its own
     greenlet = import_module("greenlet")
     sys.path.pop()
-    import_module(f"{__package__}.library_patches").install()
+    import_module(f"{__package__}.stdlib_patches").install()
     for name in _COMMON_MODULES:
         import_module(name)
     preloaded_modules.install()
@@ -141,8 +141,10 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     processes.start(settings["pid"], seed)
     files.start(settings["directories"])
     host_names.start(settings["host"], settings["addresses"])
-    endpoints.start(settings["addresses"][settings["host"]], seed, settings["has_harness_socket"])
+    socket_state.start(settings["addresses"][settings["host"]], seed, settings["has_harness_socket"])
     vars(sys.modules["tempfile"])["tempdir"] = None
     vars(sys.modules["platform"])["_uname_cache"] = None
     channel.send(None)
-    scheduler.run_steps(partial(program.run, settings["arguments"], settings["search_path"]), seed + 1, greenlet)
+    scheduler.run_steps(
+        partial(run_main_module.run, settings["arguments"], settings["search_path"]), seed + 1, greenlet
+    )

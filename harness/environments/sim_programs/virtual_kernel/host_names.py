@@ -8,8 +8,8 @@ from _socket import AF_INET, SOCK_DGRAM, SOCK_STREAM
 from typing import Any
 
 from . import harness_channel as channel
-from .endpoints import LOOPBACK, Address
 from .protocol import ANY_HOST
+from .socket_state import LOOPBACK, Address
 
 _own_name = "localhost"
 _addresses = {"localhost": LOOPBACK, "": ANY_HOST, "<broadcast>": "255.255.255.255"}

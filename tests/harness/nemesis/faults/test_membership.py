@@ -15,7 +15,7 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.record import Begun, Continued, Ended, Skipped, is_proved
+from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped, is_proved
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.undo_log import NullUndoLog

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness.environments.base import ClockSetting
-from splitbrain.harness.environments.printed_lines import PrintedLine, read_printed_lines, write_printed_lines
+from splitbrain.harness.environments.program_output_file import PrintedLine, read_printed_lines, write_printed_lines
 from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.harness.environments.sim_programs import availability
+from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.environments.sim_programs.clock import HostClock
 from splitbrain.harness.report.diagram.build import build_diagram
 from splitbrain.harness.report.page.collect import build_report
@@ -21,7 +21,7 @@ from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(availability.why_unavailable()), reason="no simulator")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(platform_support.why_unavailable()), reason="no simulator")]
 
 MS = 1_000_000
 

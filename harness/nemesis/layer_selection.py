@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES, Capability
-from splitbrain.harness.environments.clock_option import LIBFAKETIME, MONOTONIC
+from splitbrain.harness.environments.clock_modes import LIBFAKETIME, MONOTONIC
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.systems.base import System

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.sim_programs.escapes import EscapeError
+from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 
 _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
 _NOT_STATE: Final = r"/proc/|/sys/|/dev/(?!shm/)"

@@ -1,6 +1,6 @@
 """The disk and clock layers of a run's nodes, which inject these faults into programs that have no support for them.
 
-The layers themselves are daemons beside each node; see `agent.fault_layers`.
+The layers themselves are daemons beside each node; see `agent.layer_daemons`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import asdict
 
-from splitbrain.harness.agent.fault_layers import CLOCK, DISK
+from splitbrain.harness.agent.layer_daemons import CLOCK, DISK
 from splitbrain.harness.agent.measurement_types import DiskLayerState
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
-from splitbrain.harness.environments.clock_option import MONOTONIC
+from splitbrain.harness.environments.clock_modes import MONOTONIC
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay_outcomes import confidence_interval
-from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.run.reproduction_rate import confidence_interval
+from splitbrain.harness.run.scenario_rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters

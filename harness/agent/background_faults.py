@@ -1,6 +1,6 @@
 """Faults that run in a separate process, which outlives the agent that started it.
 
-    python3 -m splitbrain.harness.agent.fault_daemons slow DIRECTORY SHARE UNIT          stop the node periodically
+    python3 -m splitbrain.harness.agent.background_faults slow DIRECTORY SHARE UNIT          stop the node periodically
                                                    memory MEGABYTES FILE              allocate resident memory
                                                    packets NUMBER TRAFFIC SEED FILE   run a packet queue
 

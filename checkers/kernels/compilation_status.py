@@ -1,6 +1,6 @@
 """Tell users whether the kernels are compiled, and how to get the compiled ones."""
 
-from splitbrain.checkers.kernels.extensions import SOURCES, are_switched_off, is_compiled
+from splitbrain.checkers.kernels.extension_loader import SOURCES, are_switched_off, is_compiled
 
 HOW_TO_COMPILE = (
     "run `apt-get install gcc python3-dev`, and then in a checkout of splitbrain either `make setup` or "

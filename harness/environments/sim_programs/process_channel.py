@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent.clock_layer.process_memory import write_memory
 from splitbrain.harness.agent.launcher.notifications import Listener, Notification
-from splitbrain.harness.environments.sim_programs.escapes import EscapeError, Stack, parse_traceback
+from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, Stack, parse_traceback
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel import protocol
 

@@ -1,4 +1,4 @@
-"""What the runner found out during a run, apart from its history."""
+"""What the runner observed during a run, apart from its history."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.harness.environments.base import Origin, OutputRange
 from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 from splitbrain.harness.run.log_patterns import FetchedLogs
-from splitbrain.harness.run.node_exits import Exit, ExitPolicy
-from splitbrain.harness.run.rounds import Round
+from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.systems.client import Blocking
 
 
-class Findings(msgspec.Struct):
+class Observations(msgspec.Struct):
     """The observations of a run that are not in its history.
 
     - `failure`: the error that aborted the run.

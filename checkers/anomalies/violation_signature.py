@@ -5,7 +5,7 @@ Neither contains anything that varies by chance: keys, values, times, processes 
 """
 
 from splitbrain.checkers.anomalies.classify_and_remove import VERSIONED_REGISTERS
-from splitbrain.checkers.anomalies.legacy_signature_parts import UNEXPLAINED, BrokenRule, legacy_rule
+from splitbrain.checkers.anomalies.legacy_violation_signature import UNEXPLAINED, BrokenRule, legacy_rule
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName

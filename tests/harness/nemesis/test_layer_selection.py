@@ -10,7 +10,7 @@ from splitbrain.harness.campaign.gate import list_required_faults
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.layered_faults import select_layers
+from splitbrain.harness.nemesis.layer_selection import select_layers
 from splitbrain.harness.nemesis.nemesis_option import format_nemesis, parse_nemesis
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.run.select_run_faults import select_run_faults

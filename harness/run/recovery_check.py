@@ -1,4 +1,4 @@
-"""Check the cluster of a run: Raft's invariants, and recovery after faults.
+"""The check `recovery` of a run: whether the cluster served clients again after its faults.
 
 A check that could not be completed is `unknown`, never valid.
 """
@@ -6,85 +6,71 @@ A check that could not be completed is `unknown`, never valid.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
-
-import msgspec
 
 from splitbrain.checkers.history import Event
-from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
-from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.client_error_counts import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.run.cluster_stalls import find_first_stall
-from splitbrain.harness.run.findings import Findings
 from splitbrain.harness.run.liveness_violations import (
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
     unserved_violation,
 )
-from splitbrain.harness.run.violation_records import LivenessViolation, broken_invariants
+from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.violation_records import LivenessViolation
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
 
-def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:
-    """Check Raft's invariants over the traces of the nodes. The verdict is unknown if the checker crashes."""
-    try:
-        outcome = check_invariants(traces, nodes, has_drift=origin is not None and not origin.clock)
-    except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
-        return crashed_check(error)
-    if not outcome.violations:
-        return Check(outcome.verdict, outcome.reason, outcome.render())
-    first = Failure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
-    others = [Failure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
-    return failed_check([first, *others])
-
-
-def check_recovery(test: Test, findings: Findings, events: Sequence[Event]) -> Check:
+def check_recovery(test: Test, observations: Observations, events: Sequence[Event]) -> Check:
     """Check liveness: whether the healed cluster became healthy and served every key.
 
     The check also fails if keys were not served under lasting faults, or if the cluster stalled while no fault was
     active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
     healed.
     """
-    if findings.failure is not None:
-        return Check(Verdict.UNKNOWN, f"the run was aborted: {findings.failure}")
+    if observations.failure is not None:
+        return Check(Verdict.UNKNOWN, f"the run was aborted: {observations.failure}")
     for fault in recorded_faults(events):
         if fault.undo_error is not None:
             return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}")
-    if findings.interference is not None:
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {findings.interference}")
-    if (findings.unrecovered or findings.unserved) and not has_served_before_faults(events):
-        problem = findings.unrecovered or f"{len(findings.unserved or ())} keys were not served"
+    if observations.interference is not None:
+        return Check(Verdict.UNKNOWN, f"recovery was not tested: {observations.interference}")
+    if (observations.unrecovered or observations.unserved) and not has_served_before_faults(events):
+        problem = observations.unrecovered or f"{len(observations.unserved or ())} keys were not served"
         return Check(Verdict.UNKNOWN, _describe_never_served(test, problem, events))
-    if findings.unserved and not findings.unrecovered and (failed := find_never_answered(events)):
+    if observations.unserved and not observations.unrecovered and (failed := find_never_answered(events)):
         last_error = describe_last_error(failed.error, test.operation_timeout_s)
         return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; {last_error}")
     limit_s = test.recovery_limit_s
-    if findings.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
+    if observations.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
         cause = "all clients may belong to nodes that the lasting fault has cut off"
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
-    if findings.unserved_under_lasting_faults and findings.lacked_members_under_lasting_faults:
+    if observations.unserved_under_lasting_faults and observations.lacked_members_under_lasting_faults:
         cause = "the lasting fault began during a membership change, and may have affected a majority of the members"
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use more nodes")
-    if findings.unserved_under_lasting_faults:
+    if observations.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _build_liveness_check(lasting_fault_violation(findings.unserved_under_lasting_faults, limit_s, lasting))
-    if findings.unserved is None:
+        return _build_liveness_check(
+            lasting_fault_violation(observations.unserved_under_lasting_faults, limit_s, lasting)
+        )
+    if observations.unserved is None:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
     last_event = "fault was healed" if test.nemesis else "operation"
-    if findings.unrecovered is not None:
-        return _build_liveness_check(*recovery_failures(findings.unrecovered, findings.unserved, limit_s, last_event))
-    if findings.unserved:
-        violation = unserved_violation(findings.unserved, limit_s, last_event)
+    if observations.unrecovered is not None:
+        return _build_liveness_check(
+            *recovery_failures(observations.unrecovered, observations.unserved, limit_s, last_event)
+        )
+    if observations.unserved:
+        violation = unserved_violation(observations.unserved, limit_s, last_event)
         return _build_liveness_check(violation, detail=_describe_final_timeouts(test, events))
-    workload, stall_limit_s = WORKLOADS.find(test.workload), findings.stall_limit_s
+    workload, stall_limit_s = WORKLOADS.find(test.workload), observations.stall_limit_s
     if stall_limit_s is not None:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
         stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
@@ -113,13 +99,6 @@ def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:
     """Return a hint at the operation timeout if the last of the final operations timed out, else an empty string."""
     error = find_last_error(events)
     return describe_last_error(error, test.operation_timeout_s) if is_timeout_error(error) else ""
-
-
-def add_lease_caveat(check: Check) -> Check:
-    """Append a warning to an invalid check: leases are unsafe under clock faults even in a correct system."""
-    caveat = "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
-    is_invalid = check.verdict is Verdict.INVALID
-    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
 def _build_liveness_check(*failures: LivenessViolation, detail: str = "") -> Check:

@@ -1,4 +1,4 @@
-"""Crash signals, and what an adapter declares about failures of its nodes: expected exits and fatal log patterns."""
+"""Validate what an adapter declares about crashes of its nodes: `expected_exits` and `fatal_log_patterns`."""
 
 from __future__ import annotations
 
@@ -9,25 +9,8 @@ from pathlib import PurePosixPath
 from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.failure_signature import Signature
 
 _MAX_EXIT_STATUS = 255
-
-
-def format_crash_rule(signal: str) -> str:
-    """Return the rule in the signature of a crash. Baselines store it, so it must never change."""
-    return f"a node crashed with {signal}"
-
-
-def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
-    """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
-    if (failure.checker, crash.checker) != ("recovery", "exits"):
-        return False
-    return any(
-        failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
-        for status, signal in CRASH_SIGNALS.items()
-        if crash.rule == format_crash_rule(signal)
-    )
 
 
 def validate_expected_exits(system: str, exits: object) -> None:

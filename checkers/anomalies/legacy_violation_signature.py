@@ -1,7 +1,7 @@
 """The rule and shape that earlier releases gave a violation.
 
 Their baselines and artefacts store these, so the answer for a given violation must never change. Shapes may contain
-results and error messages, and a lost write looks like a stale read, so new signatures use `signature_parts` instead.
+results and error messages, and a lost write looks like a stale read, so new signatures use `violation_signature`.
 """
 
 from json import dumps

@@ -6,7 +6,7 @@ Whatever Python code may use is replaced by its compiled form, if there is one.
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from splitbrain.checkers.kernels.extensions import find_compiled
+from splitbrain.checkers.kernels.extension_loader import find_compiled
 
 Definition = TypeVar("Definition", bound=Callable[..., Any])
 

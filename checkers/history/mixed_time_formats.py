@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.history.operation import MISSING, Event
-from splitbrain.checkers.history.timestamps import DATE, DURATION, NS_PER_SECOND, TIME_OF_DAY
+from splitbrain.checkers.history.timestamp_parser import DATE, DURATION, NS_PER_SECOND, TIME_OF_DAY
 
 ZONED, LOCAL, CLOCK = "a date with a time zone", "a date without a time zone", "a time of day"
 WITH_UNIT, PLAIN = "a number with a unit", "a plain number"

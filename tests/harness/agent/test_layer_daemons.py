@@ -6,7 +6,7 @@ import os
 import signal
 
 from splitbrain.harness.agent import control_socket
-from splitbrain.harness.agent.fault_layers import FaultLayers
+from splitbrain.harness.agent.layer_daemons import FaultLayers
 from splitbrain.harness.agent.pid_file_process import Process
 
 

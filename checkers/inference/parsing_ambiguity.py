@@ -21,9 +21,9 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import format_value, format_values, one_line
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.inference.check_with_inference import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
-from splitbrain.checkers.inference.confirm_results import confirm_results, resolve_names
+from splitbrain.checkers.inference.key_ambiguity import describe_fields, require_no_other_key
 from splitbrain.checkers.inference.recheck import recheck, reload
-from splitbrain.checkers.inference.try_other_keys import describe_fields, require_no_other_key
+from splitbrain.checkers.inference.return_value_ambiguity import confirm_results, resolve_names
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.guess import SeveralModelsError
 from splitbrain.checkers.result import Result, Verdict

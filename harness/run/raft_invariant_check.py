@@ -1,0 +1,34 @@
+"""The check `invariants` of a run: Raft's invariants over the traces of its nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.checkers.raft.check_traces import check_invariants
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.environments.base import Node, Origin
+from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.violation_records import broken_invariants
+
+
+def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:
+    """Check Raft's invariants over the traces of the nodes. The verdict is unknown if the checker crashes."""
+    try:
+        outcome = check_invariants(traces, nodes, has_drift=origin is not None and not origin.clock)
+    except Exception as error:  # noqa: BLE001 - reported as an unknown verdict
+        return crashed_check(error)
+    if not outcome.violations:
+        return Check(outcome.verdict, outcome.reason, outcome.render())
+    first = Failure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
+    others = [Failure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
+    return failed_check([first, *others])
+
+
+def add_lease_caveat(check: Check) -> Check:
+    """Append a warning to an invalid check: leases are unsafe under clock faults even in a correct system."""
+    caveat = "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
+    is_invalid = check.verdict is Verdict.INVALID
+    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
