@@ -229,7 +229,12 @@ class Options(Settings, frozen=True, kw_only=True):
     ] = 200.0
     interval: Annotated[
         float,
-        Option("Average seconds between faults of one kind", axis=True, minimum=MIN_INTERVAL_S, maximum=MAX_SECONDS),
+        Option(
+            "Pace of the faults, in seconds: each kind of fault begins about every 0.5 to 2 intervals",
+            axis=True,
+            minimum=MIN_INTERVAL_S,
+            maximum=MAX_SECONDS,
+        ),
     ] = 5.0
     time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
     operation_timeout: Annotated[

@@ -3,7 +3,7 @@
 Every server answers reads from its own copy, which may be behind. A `sync` before the read lets it catch up.
 
 ZooKeeper 3.8.0 can lose acknowledged writes when a follower that rejoins is sent the transactions it has missed
-(docs/systems.md). With `rejoin=snapshot` it is sent a snapshot instead.
+(docs/bugs-found.md). With `rejoin=snapshot` it is sent a snapshot instead.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ DATABASES = {
 }
 """A file that each installs."""
 WORKAROUNDS = {"zookeeper": ["--tuning", "rejoin=snapshot"]}
-"""ZooKeeper 3.8.0 really loses writes in a few runs of a hundred: see docs/systems.md."""
+"""ZooKeeper 3.8.0 really loses writes in a few runs of a hundred: see docs/bugs-found.md."""
 STALE = ["--nemesis", "partition:interval=3,packets:delay:interval=3", "--time-limit", "6"]
 LOST = ["--workload", "set", "--nemesis", "partition:leader:interval=10", "--time-limit", "20"]
 """Options with which clients usually meet a stale copy, or miss what a new leader never had."""
