@@ -34,6 +34,7 @@ validation:
 
 nav:
   - Home: index.md
+  - Tutorial: tutorial.md
   - How-to guides:
       - Test your own system: systems.md
       - Start from a template or an example: examples.md

@@ -1,0 +1,89 @@
+"""Follow docs/tutorial.md as a reader does: in an empty directory, with a wheel and no checkout.
+
+Each code block is a step. Its language says what to do with it:
+
+- `python`, `toml`: save it under the name that ends the paragraph before it
+- `diff`: apply it to the file that was named last
+- `sh`: run it; it must exit with 0, or as a comment such as `<!-- exit code 1 -->` before it says
+- `text`: it is a part of the last command's output, so the real output must have lines with the same labels
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.environments.local import LocalEnvironment
+from support import ROOT
+
+BLOCK = re.compile(r"(?P<prose>.*?)^```(?P<language>\w+)\n(?P<code>.*?)^```", re.MULTILINE | re.DOTALL)
+FILE_NAME = re.compile(r"`(\w+\.(?:py|toml))`:$", re.MULTILINE)
+EXIT_CODE = re.compile(r"<!-- exit code (\d+) -->")
+LABEL = re.compile(r"^[a-z][a-z ]*?(?=  |:)", re.MULTILINE)
+MAX_ATTEMPTS = 3
+
+
+def build_wheel(directory: Path) -> None:
+    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", directory]
+    variables = {**os.environ, "SPLITBRAIN_COMPILE": "never"}  # to save time: these histories are short
+    subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, timeout=300, check=True)
+
+
+def apply_diff(diff: str, path: Path) -> None:
+    lines = diff.splitlines(keepends=True)
+    before, after = ("".join(line[1:] for line in lines if line[0] != sign) for sign in "+-")
+    text = path.read_text()
+    assert text.count(before) == 1, before
+    path.write_text(text.replace(before, after))
+
+
+def run_commands(commands: str, directory: Path, exit_code: int) -> str:
+    """Return the output of a block of commands.
+
+    The tutorial tells the reader to repeat a command whose verdict differs: on a busy machine a run can be unknown, and
+    it can miss the bug by chance. A false alarm is never tolerated.
+    """
+    script = f"[ ! -d .venv ] || . .venv/bin/activate\n{commands}"
+    python = Path(sys.executable).resolve()  # outside of the virtual environment of the tests
+    variables = {**os.environ, "PATH": f"{python.parent}:/usr/sbin:/usr/bin:/sbin:/bin"}
+    for _ in range(MAX_ATTEMPTS):
+        done = subprocess.run(
+            ["bash", "-ec", script], cwd=directory, env=variables, capture_output=True, text=True, timeout=600
+        )
+        output = done.stdout + done.stderr
+        print(f"$ {commands}{output}")
+        is_invalid = re.search(r"\binvalid: ", output) is not None
+        if done.returncode == exit_code and (is_invalid or exit_code == 0):
+            return output
+        if is_invalid or done.returncode not in (0, 1, 2):
+            break
+    pytest.fail(f"{commands}: exit code {done.returncode}, but the tutorial says {exit_code}")
+
+
+@pytest.mark.slow
+@pytest.mark.waits
+@pytest.mark.timeout(1800)
+def test_the_tutorial_works_as_it_is_written(tmp_path):
+    if reason := LocalEnvironment.why_unavailable():
+        pytest.skip(reason)
+    build_wheel(tmp_path)
+    name = output = ""
+    for block in BLOCK.finditer((ROOT / "docs" / "tutorial.md").read_text()):
+        name = [name, *FILE_NAME.findall(block["prose"])][-1]
+        match block["language"]:
+            case "python" | "toml":
+                (tmp_path / name).write_text(block["code"])
+            case "diff":
+                apply_diff(block["code"], tmp_path / name)
+            case "sh":
+                stated = EXIT_CODE.search(block["prose"])
+                output = run_commands(block["code"], tmp_path, int(stated[1]) if stated else 0)
+            case language:
+                assert language == "text"
+                assert set(LABEL.findall(block["code"])) <= set(LABEL.findall(output))
+    assert "schedule:" in output, "the last step prints the nightly workflow"
