@@ -1,4 +1,4 @@
-"""The tutorial for pytest: its examples end as it says, and say what it shows."""
+"""The guide to pytest: its examples end as it says, and say what it shows."""
 
 from __future__ import annotations
 
