@@ -27,6 +27,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.environments import ENVIRONMENTS, reexec_in_namespace
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -39,7 +40,7 @@ from splitbrain.harness.run import choose_environment
 from splitbrain.harness.systems.client import Definite, Indefinite
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 
 OPEN_S = 3.0

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import Event, History, HistoryError, Operation
     from splitbrain.checkers.linearizability.info_operation_effects import unfinished
     from splitbrain.checkers.models import ILLEGAL, Model, ModelError
-    from splitbrain.checkers.result import Result, Verdict, Violation, merge
+    from splitbrain.checkers.result import Result, Verdict, merge
+    from splitbrain.checkers.violation import Violation
 
 __all__ = [
     "ILLEGAL",
@@ -49,7 +50,8 @@ _MODULES = {
     "history": ("Event", "History", "HistoryError", "Operation"),
     "api": ("check", "check_versions"),
     "models": ("ILLEGAL", "Model", "ModelError"),
-    "result": ("Result", "Verdict", "Violation", "merge"),
+    "result": ("Result", "Verdict", "merge"),
+    "violation": ("Violation",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 """The module of each public name. Modules are imported on first use, so that a command loads only what it needs."""

@@ -48,7 +48,8 @@ from splitbrain.checkers.models.validating_wrapper import (
     report_model_errors,
     wrap_model,
 )
-from splitbrain.checkers.result import Result, Verdict, ViolationSource
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000
 MAX_PROBED_STATES = 5

@@ -17,7 +17,8 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.validating_wrapper import wrap_model
-from splitbrain.checkers.result import Result, Verdict, Violation, ViolationSource
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation, ViolationSource
 
 MAX_ROUNDS = 10
 """The maximum number of checks per key. Unnamed anomalies are removed one at a time, and each slows the next check."""

@@ -21,7 +21,8 @@ from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results, format_invalid_reason
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model, ModelError, State
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply, ReplyTypes
-from splitbrain.checkers.result import Result, Verdict, Violation
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
 
 SAMPLE_SIZE = 1_000  # operations at the start of a history, which show a client that converts every reply
 ENGINE, WHY = "types", "a reply has the wrong type"

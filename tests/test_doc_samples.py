@@ -31,7 +31,8 @@ def test_a_sample_prints_what_the_page_shows(page, capsys):
 def test_the_samples_of_models_create_models():
     built_in, custom = SAMPLE.findall((DOCS / "models.md").read_text())
     names = {eval(line, {"models": splitbrain.models}).name for line in built_in.splitlines()[2:]}
-    assert names and names <= set(MODELS)
+    assert len(names) > 1
+    assert names <= set(MODELS)
 
     variables = {}
     exec(custom, variables)

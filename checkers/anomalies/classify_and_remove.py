@@ -38,7 +38,7 @@ from splitbrain.checkers.models.collection_helpers import INSERTIONS, as_element
 from splitbrain.checkers.models.queues_and_stack import QUEUES, starts_empty
 from splitbrain.checkers.models.registers import cas_argument, is_update, value_after, values_by_version
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
-from splitbrain.checkers.result import Violation, ViolationSource
+from splitbrain.checkers.violation import Violation, ViolationSource
 
 VERSIONED_REGISTERS = ("versioned-register", "revision-register")
 MAPS = ("kv", "kv-unsplit", "multi-register")

@@ -12,7 +12,7 @@ from msgspec import UNSET
 from splitbrain.checkers.history.display import has_result
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.violation import Violation
 
 MAX_TEXT_LENGTH = 60
 MAX_ITEMS = 8

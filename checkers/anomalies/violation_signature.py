@@ -10,7 +10,7 @@ from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.violation import Violation
 
 VERSION_GOES_BACK = "a version goes back"
 

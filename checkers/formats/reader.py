@@ -1,4 +1,4 @@
-"""Read histories from files: detect the format, and translate its conventions to the native ones.
+"""Read histories from files: detect the format, parse the events, and put them in order.
 
 Each format has its own module that turns lines into events.
 """
@@ -7,14 +7,13 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, compress, islice
 from pathlib import Path
-from typing import Annotated, Literal
 
 import msgspec
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible_by
 from splitbrain.checkers.formats import (
+    ambiguous_fields,
     independent_keys,
     jepsen_txn_and_versions,
     jsonl,
@@ -22,6 +21,14 @@ from splitbrain.checkers.formats import (
     unmapped_fields,
 )
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents, flatten, merge_small, singly
+from splitbrain.checkers.formats.conventions import (
+    DEFAULT_CONVENTIONS,
+    FAILED_CAS_BY_FORMAT,
+    Conventions,
+    Order,
+    apply_conventions,
+    is_native,
+)
 from splitbrain.checkers.formats.csv_numbers import NumberCells
 from splitbrain.checkers.formats.detect import Format, detect_format
 from splitbrain.checkers.formats.field_mapping import FieldMapper
@@ -33,69 +40,14 @@ from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.mixed_time_formats import add_time_zone
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
-from splitbrain.checkers.models.multi_register import strip_null_read
 from splitbrain.checkers.models.transactions import has_appends
 
-FailedCas = Literal["auto", "observe", "ignore"]
-NilRead = Literal["value", "unknown"]
-Order = Literal["auto", "file", "time"]
-Numbers = Literal["auto", "numeric", "text"]
-TIME_ZONE = r"Z|UTC|[+-](?:[01][0-9]|2[0-3])(?::?[0-5][0-9])?"
 MAX_EVENTS_BEFORE_CALL = 2000  # if these are all completions, the file is taken to have no invocations
 TEXT_FORMATS = ("history-txt", "jepsen-log")
 JEPSEN_FORMATS = frozenset({"edn", "history-txt", "jepsen-log"})
 JOINED_LOGS_NOTE = (
     "several logs seem to be joined, so events are ordered by time, assuming one clock; --order file keeps line order"
 )
-FAILED_CAS_BY_FORMAT: dict[str, FailedCas] = {
-    "jsonl": "auto",
-    "json": "auto",
-    "csv": "auto",
-    "edn": "ignore",
-    "history-txt": "ignore",
-    "jepsen-log": "auto",
-}
-
-
-class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Options for reading a file.
-
-    - `failed_cas`: "observe" treats every failed cas as having found another value, and "ignore" as revealing nothing.
-      "auto" depends on the format: JSON states it explicitly, and Jepsen's formats ignore failed cas, except for those
-      without an error in logs of 2015.
-    - `nil_read`: "unknown" treats a successful read of nil, also in a transaction, as a read whose result was not
-      recorded.
-    - `truncated_tail`: "drop" ignores an incomplete last line.
-    - `keyed`: whether each value is a [key value] of `jepsen.independent`. "auto" decides by the invocations, and
-      raises HistoryError if they are ambiguous. "no" leaves all values unchanged.
-    - `order`: "file" orders events by index or line, and "time" by timestamp. "auto" uses timestamps if several logs
-      were concatenated.
-    - `fields`: the field name in the file for any of the roles in `field_mapping.ROLES`. A name with dots is a path to
-      a nested field. The roles `key`, `cas` and `result` take several names, separated by commas.
-    - `renames`: the name that the models know for each name of an operation, or of an outcome, in the file.
-    - `ignore`: fields that have no role. With `strict`, any other field without a role raises HistoryError.
-    - `empty`: the text of the value that stands for an empty queue or a missing key, and is read as null.
-    - `numbers`: whether numbers among the keys and values of a CSV file are "numeric" or "text". "auto" means text if
-      strings are appended, and otherwise numeric.
-    - `time_zone`: the zone of dates that have none, such as "UTC" or "+02:00".
-    """
-
-    form: Format = "auto"
-    failed_cas: FailedCas = "auto"
-    nil_read: NilRead = "value"
-    truncated_tail: jsonl.TruncatedTail = "error"
-    keyed: Keyed = "auto"
-    order: Order = "auto"
-    fields: dict[str, str] = {}
-    renames: dict[str, str] = {}
-    ignore: tuple[str, ...] = ()
-    strict: bool = False
-    empty: str | None = None
-    numbers: Numbers = "auto"
-    time_zone: Annotated[str, msgspec.Meta(pattern=f"^({TIME_ZONE})?$")] = ""
-
-
-DEFAULT_CONVENTIONS = Conventions()
 
 
 class LoadedHistory(msgspec.Struct, frozen=True):
@@ -184,16 +136,16 @@ def _load(
         unmapped_fields.require_all_explained(fields)
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, "time" if fields.are_operations else conventions.order)
-    unmapped_fields.require_values(fields, loaded.history)
+    ambiguous_fields.require_values(fields, loaded.history)
     return replace(
         loaded,
         fields=unmapped_fields.describe_mapping(fields),
-        ambiguity_if_invalid=unmapped_fields.find_ambiguity(fields),
-        token_ambiguity=unmapped_fields.find_token_ambiguity(fields, loaded.history),
+        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields),
+        token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
-        possible_keys=unmapped_fields.list_possible_keys(fields),
-        possible_result=unmapped_fields.find_possible_result(fields),
+        possible_keys=ambiguous_fields.list_possible_keys(fields),
+        possible_result=ambiguous_fields.find_possible_result(fields),
         field_names=fields.names,
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         conventions=conventions,
@@ -209,7 +161,7 @@ def _add_batches(
     For a long list-append history, it gives the recording a table of texts and sets `fields.raw_values`.
     """
     source, keyed, is_split = recording.source, conventions.keyed, False
-    if keyed != "no" and not (form == "jsonl" and _is_native(conventions)):
+    if keyed != "no" and not (form == "jsonl" and is_native(conventions)):
         batches = map(_drop_nemesis, batches)
     if form in TEXT_FORMATS and fields.renames:  # in other formats, `fields` has done that
         batches = ((lines, [replace(event, f=fields.rename(event.f)) for event in events]) for lines, events in batches)
@@ -238,7 +190,7 @@ def _add_batches(
         batches = map(EmptyMarker(conventions.empty, source).translate, batches)
     for lines, batch in batches:
         events = [add_time_zone(event, conventions.time_zone) for event in batch] if conventions.time_zone else batch
-        recording.add(lines, events if _is_native(conventions) else _apply_conventions(events, conventions))
+        recording.add(lines, events if is_native(conventions) else apply_conventions(events, conventions))
     return is_split
 
 
@@ -303,11 +255,6 @@ def _unpack_values(events: NumberedEvents, source: str, keyed: Keyed) -> tuple[b
     return is_split, events if unpack is None else unpack(pair for pair in events if pair[1].process != NEMESIS)
 
 
-def _is_native(conventions: Conventions) -> bool:
-    """Return whether failed cas and nil reads mean what they do in the native format."""
-    return conventions.failed_cas == "auto" and conventions.nil_read == "value"
-
-
 def _order_events(recording: Recording, form: Format, keyed: bool, order: Order) -> LoadedHistory:
     """Build the history in file order or in timestamp order, and note any conflict between the two.
 
@@ -362,29 +309,3 @@ def _parse(
     if allows_fast_path:
         return merge_small(log_fast_path.parse_batches(blocks, parser, fields))
     return merge_small(singly(log_fast_path.parse_each_line(lines, parser)))
-
-
-def _apply_conventions(events: Sequence[Event], conventions: Conventions) -> list[Event]:
-    """Return the events with failed cas and nil reads translated to the native format."""
-    failed_cas, nil_read = conventions.failed_cas, conventions.nil_read
-    names = ("cas",) if nil_read == "value" else ("cas", "read", "txn")
-    return [_translate(e, failed_cas, nil_read) if e.f in names and e.type != "invoke" else e for e in events]
-
-
-def _translate(event: Event, failed_cas: FailedCas, nil_read: NilRead) -> Event:
-    """Return a completion as it would be written in the native format."""
-    if event.type == "fail" and event.f == "cas" and failed_cas == "observe":
-        return replace(event, error="mismatch")
-    if event.f == "cas" and failed_cas == "ignore" and _is_refusal(event):
-        return replace(event, type="fail", error="ignored", actual=UNSET)
-    if event.type == "ok" and nil_read == "unknown":
-        if event.f == "read" and event.value is None:
-            return replace(event, type="info")
-        if event.f == "txn" and isinstance(event.value, list):
-            return replace(event, value=[strip_null_read(step) for step in event.value])
-    return event
-
-
-def _is_refusal(event: Event) -> bool:
-    """Return whether a completion says that the operation definitely had no effect."""
-    return event.type == "fail" or (event.type == "ok" and event.value is False)

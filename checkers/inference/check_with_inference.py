@@ -20,6 +20,7 @@ from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
 from splitbrain.checkers.inference.parse_init_option import InitialValue
 from splitbrain.checkers.inference.return_value_models import SIZE, STATUS, apply_meanings
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError
@@ -28,7 +29,8 @@ from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.normalize_replies import mark_final_reads, normalize_history, refusal_detector
 from splitbrain.checkers.models.property_models import EVENTUAL, EVENTUAL_DATATYPES, TOTAL_QUEUE
 from splitbrain.checkers.models.transactions import RW_REGISTER, guess_transaction_model
-from splitbrain.checkers.result import IsolationAnomaly, Result, Verdict, Violation
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
 
 AUTO = "auto"
 MAX_OPERATIONS_FOR_HINT = 10_000  # larger histories are not rechecked just to suggest another model

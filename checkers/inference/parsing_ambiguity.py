@@ -14,32 +14,20 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError
 from splitbrain.checkers.formats.empty_marker import INSERTIONS, OVERWRITES, RETURNS_ONE_VALUE
-from splitbrain.checkers.formats.field_mapping import QUERIES
 from splitbrain.checkers.formats.open_file import PipeTooLongError
-from splitbrain.checkers.formats.reader import LoadedHistory
-from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value, format_values, one_line
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.inference.check_with_inference import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
 from splitbrain.checkers.inference.key_ambiguity import describe_fields, require_no_other_key
 from splitbrain.checkers.inference.recheck import recheck, reload
 from splitbrain.checkers.inference.return_value_ambiguity import confirm_results, resolve_names
+from splitbrain.checkers.inference.vacuous_history import explain_vacuous_history
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.guess import SeveralModelsError
 from splitbrain.checkers.result import Result, Verdict
 
-MODELS_WITHOUT_VALUES = ("mutex", "lock", "reentrant-lock", "fenced-lock")
 ARITHMETIC_MODELS = ("counter", "bank", "priority-queue", "fenced-lock", "log")
-NOT_UPDATES = QUERIES | {"final-read", "poll", "assign", "subscribe", "crash"}
-NO_VALUES = (
-    "no operation has a value, so the file proves nothing; use --field value=NAME or --field result=NAME if they are "
-    "in other fields"
-)
-COLLAPSED_TIMES = (
-    "the times order nothing, since all operations overlap; export them with all their digits and in one unit, or use "
-    "--field start=NAME --field end=NAME for other fields"
-)
-NO_UPDATE_WARNING = "no update succeeded, so this history says little about the system"
 
 
 def check_and_confirm(check: ModelCheck) -> ModelResult:
@@ -55,27 +43,12 @@ def check_and_confirm(check: ModelCheck) -> ModelResult:
     except BudgetExceededError as error:
         problem = f"{outcome.result.verdict} as it was read, but other readings are not ruled out: {error}"
         outcome = _make_unknown(outcome, f"{problem}; options such as --ignore and --result avoid them")
-    if outcome.result.verdict is Verdict.VALID and (problem := _explain_vacuous_history(check.loaded, outcome.name)):
+    if outcome.result.verdict is Verdict.VALID and (problem := explain_vacuous_history(check.loaded, outcome.name)):
         outcome = _make_unknown(outcome, problem)
     if outcome.result.verdict is Verdict.INVALID and (hint := _suggest_empty_marker(check)):
         outcome = replace(outcome, hint="; ".join(filter(None, [outcome.hint, hint])))
     outcome = replace(outcome, is_guessed=check.is_guessed and bool(outcome.name))
     return _name_ignored_fields(outcome, check.loaded.ignored)
-
-
-def warn_of_missing_updates(history: History, result: Result) -> str:
-    """Return a warning if the result is valid although nothing was changed; otherwise ""."""
-    if result.verdict is not Verdict.VALID:
-        return ""
-    names = {op.f for op in history.columns.examples if op.status == "ok"}
-    has_update = not names <= NOT_UPDATES or "generate" in names
-    return "" if has_update or ("txn" in names and any(map(_is_committed_write, history))) else NO_UPDATE_WARNING
-
-
-def _is_committed_write(op: Operation) -> bool:
-    """Return whether the operation is a successful transaction with a step that does not read."""
-    steps = op.value or op.result if op.f == "txn" and op.status == "ok" else ()
-    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll") for step in steps or ())
 
 
 def _run(check: ModelCheck) -> ModelResult:
@@ -125,14 +98,6 @@ def _require_same_verdict_as_text(check: ModelCheck, outcome: ModelResult) -> No
         line, cell = ambiguous
         problem = f"{verdict} if cells such as {format_value(cell)} are numbers, but {other} if they are text"
         raise ModelError(f"{check.loaded.history.source}:{line}: {problem}; use --numbers numeric or --numbers text")
-
-
-def _explain_vacuous_history(loaded: LoadedHistory, model: str) -> str:
-    """Return why the file could not have been invalid, or ""."""
-    if loaded.has_collapsed_times:
-        return COLLAPSED_TIMES
-    values = (value for op in loaded.history for value in (op.value, op.result if op.f in QUERIES else None))
-    return "" if model in MODELS_WITHOUT_VALUES or any(value not in (None, "") for value in values) else NO_VALUES
 
 
 def _suggest_empty_marker(check: ModelCheck) -> str:

@@ -4,10 +4,8 @@ Each engine has one entry point, which returns a decision, or None if it cannot 
 verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
-from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
@@ -16,11 +14,8 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import (
     gather,
-    select_indexes,
 )
 from splitbrain.checkers.history.columnar.columns import materialize_if_short
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.history.history import KeySplit
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability import completion_order as completion_order
@@ -29,12 +24,13 @@ from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answ
 from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer, is_highly_concurrent
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones
+from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues_and_stack import QUEUES
-from splitbrain.checkers.models.validating_wrapper import is_built_in
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
+    pass
+
 
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200
@@ -190,7 +186,7 @@ def is_automatic(name: str) -> bool:
     return name == "auto"
 
 
-def _choose_first_engine(problem: Problem) -> Engine:
+def choose_first_engine(problem: Problem) -> Engine:
     """Return the first engine of `ENGINES_IN_ORDER` that applies to the problem."""
     for engine in ENGINES_IN_ORDER:
         if engine.applies(problem):
@@ -243,103 +239,6 @@ def run_precheck(history: History, model: Model, meter: Meter, check_parts: bool
     return reject_by_parts(history, model, decide_part, meter)
 
 
-class KeyDecisions:
-    """The decisions for all keys that are checked separately, the smallest first. Each is made on demand."""
-
-    def __init__(self, history: History, model: Model, engine: str, meter: Meter) -> None:
-        self._history, self._model, self._engine, self._meter = history, model, engine, meter
-        self._shared_search = self._create_shared_search()
-
-    def _create_shared_search(self) -> "FrontierSearch | None":
-        """Return one compiled search for all keys, or None unless the search is the first engine to try."""
-        history, model, meter = self._history, self._model, self._meter
-        if not history.columns.events or self._engine not in ("auto", "search"):
-            return None
-        has_strings = bool(model.splits_keys and model.appends)
-        is_search_first = not self._is_split and (
-            self._engine == "search" or _choose_first_engine(Problem(history, model, meter)) is SEARCH
-        )
-        if not ((has_strings or is_search_first) and is_compiled("search")):
-            return None
-        from splitbrain.checkers.linearizability.search import engine
-
-        def precheck(key: int, check_parts: bool) -> Decision | None:
-            return run_precheck(self._get_key_history(key), model, meter, check_parts)
-
-        if has_strings and (string_search := engine.create_string_search(history, model, meter, precheck)):
-            return string_search
-        return engine.try_create_search(history, model, meter, precheck) if is_search_first else None
-
-    @property
-    def _is_split(self) -> bool:
-        """Whether there are several keys that are checked separately."""
-        return self._model.splits_keys and len(self._history.columns.keys) > 1
-
-    @property
-    def _why_searched(self) -> str:
-        """Why the shared search was chosen."""
-        return SEARCH.why if is_automatic(self._engine) else WING_GONG.why
-
-    @cached_property
-    def split(self) -> KeySplit:
-        """The history's operations, grouped by key."""
-        return KeySplit(self._history)
-
-    def _get_key_history(self, key: int) -> History:
-        """Return the history of key number `key`, or the whole history if it is not checked key by key."""
-        return self.split.part(key, lazily=True) if self._is_split else self._history
-
-    def decide_leading_keys(self, min_keys: int) -> tuple[int, Decision] | None:
-        """Return how many leading keys the shared search has linearized, and their concatenated witnesses.
-
-        Returns None if they are fewer than `min_keys`. The last key is never among them, so that `iterate_from` has one
-        left.
-        """
-        search = self._shared_search
-        if search is None or search.keys <= min_keys:
-            return None
-        search.answer(self._meter)
-        keys = min(search.layout.scalars.key, search.keys - 1)
-        if keys < min_keys or self._must_confirm_first(search):
-            return None
-        order = gather(self.split.places(0, keys), search.layout.concatenate_witnesses(keys))
-        return keys, Decision(Answer.LINEARIZABLE, search.name, self._why_searched, order=order)
-
-    @property
-    def answer(self) -> Answer:
-        """The answer for the first key without a linearization, or LINEARIZABLE."""
-        shared_answer = self._shared_search and self._shared_search.answer(self._meter)
-        if shared_answer:
-            return shared_answer
-        answers = (decision.answer for _, decision in self)
-        return next((answer for answer in answers if answer is not Answer.LINEARIZABLE), Answer.LINEARIZABLE)
-
-    def __iter__(self) -> Iterator[tuple[History, Decision]]:
-        """Yield the history of each key and the decision about it."""
-        return self.iterate_from(0)
-
-    def iterate_from(self, skipped_keys: int) -> Iterator[tuple[History, Decision]]:
-        """Yield the history and the decision of each key, skipping the `skipped_keys` that `decide_leading_keys`
-        covered.
-        """
-        if self._shared_search:
-            yield from self._iterate_shared_search(self._shared_search, skipped_keys)
-            return
-        for part in self._history.by_key() if self._model.splits_keys else [self._history]:
-            yield part, decide(part, self._model, self._engine, self._meter)
-
-    def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
-        """Yield (history, decision) for each key from number `first` on; a rejected key first if time is short."""
-        urgent = [search.layout.scalars.key] if self._must_confirm_first(search) else []
-        for key in dict.fromkeys([*urgent, *range(first, search.keys)]):
-            decision = search.decide_key(key, self._meter)
-            yield self._get_key_history(key), replace(decision, why=decision.why or self._why_searched)
-
-    def _must_confirm_first(self, search: "FrontierSearch") -> bool:
-        """Return whether a key is rejected, and replaying the keys before it might leave no time to confirm that."""
-        return search.answer(self._meter) is Answer.NOT_LINEARIZABLE and self._meter.is_late
-
-
 def _decide_on_relevant(problem: Problem, decide: Callable[[Sequence[Operation]], Decision | None]) -> Decision | None:
     """Call `decide` on the operations that can affect the verdict, and map its indexes back to the whole history."""
     history = problem.history
@@ -353,30 +252,3 @@ def _decide_on_relevant(problem: Problem, decide: Callable[[Sequence[Operation]]
         core=[indexes[index] for index in decision.core],
         blocked=indexes[decision.blocked] if decision.blocked >= 0 else -1,
     )
-
-
-def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
-    """Return the indexes of the operations that can affect the verdict.
-
-    A custom model, which may be slow, is called once for each kind of operation, unless there are too many operations
-    to count the kinds. A built-in model is called once for each shape, which is all that it examines, or for each
-    operation.
-    """
-    columns, operations, all_indexes = history.columns, history.operations, range(len(history))
-    recorded, is_built_in_model = (
-        operations if isinstance(operations, RecordedOperations) else None,
-        is_built_in(model.observes),
-    )
-    if recorded is not None and is_built_in_model:
-        examples, example_of = recorded.shapes
-    elif columns.has_kinds or (recorded is None and not is_built_in_model):
-        examples, example_of = columns.kinds, columns.kind
-    else:
-        # These outcomes always matter to a built-in data type, which saves most calls.
-        relevant_statuses = ("ok", "info") if model.datatype in QUEUES else ("ok",) if model.datatype else ()
-        indexes = array(
-            "q", [n for n, op in enumerate(operations) if op.status in relevant_statuses or model.is_relevant(op)]
-        )
-        return indexes if len(indexes) < len(all_indexes) else all_indexes
-    indexes_kept = select_indexes([*map(model.is_relevant, examples)], example_of)
-    return indexes_kept if len(indexes_kept) < len(all_indexes) else all_indexes

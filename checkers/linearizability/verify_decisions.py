@@ -20,12 +20,14 @@ from splitbrain.checkers.history.display import format_values
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability.combine_keys import format_invalid_reason
-from splitbrain.checkers.linearizability.dispatch import SEARCH, decide, find_relevant_indexes, is_automatic
+from splitbrain.checkers.linearizability.dispatch import SEARCH, decide, is_automatic
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
 from splitbrain.checkers.linearizability.witness_replay import REPLAY_OUT_OF_BUDGET, is_valid_columnar_witness, replay
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep, is_built_in
-from splitbrain.checkers.result import Result, Verdict, Violation, valid_reason
+from splitbrain.checkers.result import Result, Verdict, valid_reason
+from splitbrain.checkers.violation import Violation
 
 COLUMNAR_REPLAY_MIN_OPERATIONS = 5_000
 IMPURE_STEP_HINT = "is its step pure, and does it read only the fields that `checkers.models.model` allows?"

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from splitbrain.checkers.budget import BudgetExceededError, interruptible
 from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.history import KeySplit
-from splitbrain.checkers.linearizability.dispatch import KeyDecisions, find_relevant_indexes
 from splitbrain.checkers.linearizability.engine_result import Decision
+from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
+from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep

@@ -22,15 +22,9 @@ from splitbrain.checkers.history.hashable_values import Boolean
 from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.models.model import Model, ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, parse_micro_ops
+from splitbrain.checkers.models.parse_transactions import parse_steps, recorded_steps
 from splitbrain.checkers.models.queues_and_stack import initial_values
-from splitbrain.checkers.models.transactions import (
-    LIST_APPEND,
-    RW_REGISTER,
-    built_in_name,
-    is_transactional,
-    parse_steps,
-    recorded_steps,
-)
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name, is_transactional
 
 NULL, NUMBER, STRING, BYTES, LIST, MAP = "null", "a number", "a string", "bytes", "a list", "a map"
 TYPE_NAMES: tuple[tuple[tuple[type, ...], str], ...] = (

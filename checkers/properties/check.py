@@ -11,7 +11,8 @@ from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.properties import eventual, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
-from splitbrain.checkers.result import Result, Verdict, Violation
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
 
 ENGINE, WHY = "properties", "the model requires no linearization"
 

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.checkers.history.display import one_line
 from splitbrain.checkers.history.operation import NEVER, Process
-from splitbrain.checkers.result import Counterexample, WindowOperation
+from splitbrain.checkers.violation import Counterexample, WindowOperation
 
 WIDTH, LEFT, RIGHT = 1060, 96, 24
 ROW_HEIGHT, BAR_HEIGHT, CHARACTER_WIDTH = 62, 24, 7.6

@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Sequence
 from textwrap import shorten, wrap
 
-from splitbrain.checkers.result import MAX_ROWS, Dependency, IsolationAnomaly
+from splitbrain.checkers.isolation_result import Dependency, IsolationAnomaly
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, escape
+from splitbrain.checkers.violation import MAX_ROWS
 
 _LEFT, _ARROW_X, _BOX_HEIGHT, _GAP, _LINE_HEIGHT, _CHARACTERS_PER_LINE = 56, 96, 48, 48, 20, 115
 _STYLE = """

@@ -10,8 +10,8 @@ from splitbrain.checkers.linearizability.counterexample.value_precedence_graph i
     build_value_graph,
     find_shortest_cycle,
 )
-from splitbrain.checkers.result import Violation
 from splitbrain.checkers.svg.counterexample_timeline import WIDTH, Drawing, escape
+from splitbrain.checkers.violation import Violation
 
 if TYPE_CHECKING:
     import networkx as nx

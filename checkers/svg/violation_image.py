@@ -2,8 +2,8 @@
 
 from textwrap import wrap
 
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
-from splitbrain.checkers.result import IsolationAnomaly, Violation
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, Drawing, draw_counterexample
 from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg
 from splitbrain.checkers.svg.value_cycle import (
@@ -13,6 +13,7 @@ from splitbrain.checkers.svg.value_cycle import (
     draw_text,
     draw_value_cycle,
 )
+from splitbrain.checkers.violation import Violation
 
 
 def render_svg(violation: Violation | IsolationAnomaly) -> str:

@@ -15,7 +15,8 @@ from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.kernels.c_types import filled
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.models.model import ModelError, State
-from splitbrain.checkers.models.transactions import get_register, parse_transaction
+from splitbrain.checkers.models.parse_transactions import parse_transaction
+from splitbrain.checkers.models.transactions import get_register
 from splitbrain.checkers.transactions.kernels import json_scan
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 

@@ -13,11 +13,12 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.codes import OK
+from splitbrain.checkers.isolation_result import Isolation, IsolationAnomaly
 from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store, built_in_name
-from splitbrain.checkers.result import Isolation, IsolationAnomaly, Result, Verdict
+from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.transactions.build_integer_table import require_budget
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph

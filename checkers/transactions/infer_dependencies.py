@@ -7,7 +7,8 @@ from splitbrain.checkers.history.columnar.codes import FAIL, INFO
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, filled
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.transactions import Store, TransactionStep, parse_transaction
+from splitbrain.checkers.models.parse_transactions import TransactionStep, parse_transaction
+from splitbrain.checkers.models.transactions import Store
 from splitbrain.checkers.transactions.build_integer_table import build_table, require_budget, scan_table
 from splitbrain.checkers.transactions.kernels import read_flaws_and_dependencies
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (

@@ -44,7 +44,8 @@ from splitbrain.harness.options import (
     parse_number_or_word,
 )
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
+from splitbrain.harness.test import MAX_SEED
+from splitbrain.harness.validate_test import MAX_OPERATIONS
 
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""

@@ -9,9 +9,9 @@ from typing import Annotated, TypeVar, get_args
 from msgspec import Struct
 
 from splitbrain.checkers import Budget, ModelError, formats, models
+from splitbrain.checkers.formats.conventions import TIME_ZONE
 from splitbrain.checkers.formats.detect import FORMATS
 from splitbrain.checkers.formats.field_mapping import ROLES
-from splitbrain.checkers.formats.reader import TIME_ZONE
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.inference.check_with_inference import AUTO
 from splitbrain.checkers.inference.parse_init_option import InitialValue, parse_initial_value

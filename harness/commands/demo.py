@@ -11,11 +11,12 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
+from splitbrain.harness.commands.execute_and_print import execute, print_results
+from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.define_test import define
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.choose_environment import choose
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.test import define
 
 MUTANT = "Q1"
 

@@ -1,51 +1,20 @@
-"""Code shared by `run`, `demo` and `replay`: prepare a run, execute it, and print its results."""
+"""Code shared by `run`, `demo` and `replay`: execute a run, print its results, and write its reports."""
 
 from __future__ import annotations
 
-import os
-import signal
-import sys
 from contextlib import AbstractContextManager, suppress
 
 import msgspec
-from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere
-from splitbrain.harness.heal import heal
+from splitbrain.harness.errors import EnvironmentFailure, Interrupted
 from splitbrain.harness.report.run_text import render, render_screen, verdict_line
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import INTERRUPTED, RunDirectory
 from splitbrain.harness.test import Test
-from splitbrain.harness.undo_log import state_directory
-
-
-def clean_up_dead_runs(terminal: Terminal) -> None:
-    """Clean up after harnesses that were killed. Inside a namespace, the parent process has already done so."""
-    if not reexec_in_namespace.is_inside():
-        heal(terminal.say)
-
-
-def enter_namespace(environment: str) -> None:
-    """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
-    if environment == "local" and not reexec_in_namespace.is_inside():
-        command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
-        # Inside the namespace the user is root, whose home directory may differ.
-        os.environ["SPLITBRAIN_STATE"] = str(state_directory())
-        code = reexec_in_namespace.reexecute(command)
-        if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
-            raise Abort
-        if code == exit_codes.INTERRUPTED:
-            raise InterruptedElsewhere
-        raise Exit(code)
-
-
-_KILLED_EXIT_CODES = (128 + signal.SIGTERM, 128 + signal.SIGHUP)
 
 
 def execute(test: Test, directory: RunDirectory, terminal: Terminal) -> Results:

@@ -16,6 +16,7 @@ from splitbrain.harness import escape
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.define_test import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -34,8 +35,9 @@ from splitbrain.harness.shrink.real_nodes.measure_scenario import MIN_TIME_LIMIT
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.test import Test, fix_tuning, validate_test, with_scenario, with_schedule
+from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import require_file
+from splitbrain.harness.validate_test import validate_test
 
 _LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 

@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Struct, field
 
 from splitbrain.checkers import Verdict
-from splitbrain.checkers.result import Isolation
+from splitbrain.checkers.isolation_result import Isolation
 from splitbrain.harness.commands.console.terminal import printable
 
 

@@ -19,13 +19,15 @@ from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace, execute, print_results
+from splitbrain.harness.commands.execute_and_print import execute, print_results
+from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
+from splitbrain.harness.run.bisect_exit_code import BAD, CANNOT_TELL, GOOD, bisect_code
 from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
 from splitbrain.harness.run.first_replay_difference import (
     Difference,
@@ -36,11 +38,12 @@ from splitbrain.harness.run.first_replay_difference import (
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, list_failures, read_artefact
-from splitbrain.harness.run.reproduction_rate import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.run.reproduction_rate import find_recurrence, tally_replays
 from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.stored_runs.saved_run import SavedResults
-from splitbrain.harness.test import Test, validate_test
+from splitbrain.harness.test import Test
+from splitbrain.harness.validate_test import validate_test
 from splitbrain.harness.version import VERSION
 
 _UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that the simulator cannot repeat"

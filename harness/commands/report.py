@@ -122,9 +122,10 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     If the history is ambiguous or fits no model, the verdict is unknown. Raises `UsageError` instead if the options
     name a model or a promise.
     """
-    from splitbrain.harness.report.page import collect
+    from splitbrain.harness.report.page.collect import build_file_report
+    from splitbrain.harness.report.page.recheck_history import CHECK_LIMIT_S, build_refused_outcome
 
-    meter = Meter(Budget(seconds=options.budget.seconds or collect.CHECK_LIMIT_S, bytes=options.budget.bytes))
+    meter = Meter(Budget(seconds=options.budget.seconds or CHECK_LIMIT_S, bytes=options.budget.bytes))
     try:
         loaded = formats.load(path, options.conventions, limits=options.limits, meter=meter)
     except BudgetExceededError as error:
@@ -134,12 +135,12 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     except ModelError as error:
         if flags.model != AUTO or flags.isolation or flags.consistency or flags.negative_balances or options.results:
             raise UsageError(str(error)) from error
-        outcome = collect.build_refused_outcome(loaded.history, error)
+        outcome = build_refused_outcome(loaded.history, error)
     described = describe_outcome(path, loaded, outcome, options, meter)
     if flags.graph and described.picture:
         write_page(flags.graph, described.picture)
     arguments = [word for words in flags.list_given() for word in words if words != ["--json"]]
-    report = collect.build_file_report(path, loaded.history, outcome, arguments)
+    report = build_file_report(path, loaded.history, outcome, arguments)
     content = report.content
     notes = [
         *content.notes,

@@ -11,19 +11,14 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.execute_and_print import (
-    clean_up_dead_runs,
-    enter_namespace,
-    execute,
-    print_failure,
-    print_results,
-)
+from splitbrain.harness.commands.execute_and_print import execute, print_failure, print_results
+from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.define_test import define
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.store import claim_directory, create_run_directory
-from splitbrain.harness.test import define
 
 
 @with_parameters(option_parameters())

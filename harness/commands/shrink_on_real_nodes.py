@@ -26,12 +26,12 @@ from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
 from splitbrain.harness.shrink.real_nodes.initial_candidates import list_candidates
 from splitbrain.harness.shrink.real_nodes.measure_scenario import (
     choose_time_limit,
-    list_notes,
     run_measurements,
     summarize_measurements,
 )
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import Search
+from splitbrain.harness.shrink.real_nodes.search_caveats import list_notes
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.summary import SUMMARY, Size, Summary
 from splitbrain.harness.store import PAGE, SCENARIO, RunDirectory, replace_file, save

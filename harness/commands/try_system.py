@@ -17,7 +17,8 @@ from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.execute_and_print import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.define_test import define
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -28,7 +29,7 @@ from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_tes
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes
-from splitbrain.harness.test import Test, define
+from splitbrain.harness.test import Test
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),

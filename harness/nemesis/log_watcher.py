@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
-from splitbrain.harness.nemesis.targets import Trigger
+from splitbrain.harness.nemesis.cluster_view import Trigger
 
 _STALE_NS = 500_000_000
 """A line triggers a fault for this long. Ending a fault takes a moment, in which a restarted node may log the next."""

@@ -6,8 +6,8 @@ from collections import deque
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
+from splitbrain.harness.nemesis.cluster_view import Trigger
 from splitbrain.harness.nemesis.faults.trace_triggered import ANY, FOLLOW_UPS, RARE_EVENTS
-from splitbrain.harness.nemesis.targets import Trigger
 
 _MAX_DELAY_S = 0.002
 """The maximum delay after a trace event. Most delays are far shorter, since a message or an fsync takes under a

@@ -17,7 +17,8 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.hashable_values import thaw
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
-from splitbrain.checkers.result import Verdict, Violation
+from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.violation import Violation
 
 
 class ExportedHistory(NamedTuple):

@@ -17,7 +17,7 @@ from msgspec import UNSET
 
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.hashable_values import Boolean
-from splitbrain.checkers.result import Isolation
+from splitbrain.checkers.isolation_result import Isolation
 from splitbrain.harness.escape import docstring, python
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import is_omitted

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import msgspec
 
+from splitbrain.harness.define_test import with_schedule
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run.replay_artefact import Artefact
-from splitbrain.harness.test import Test, with_schedule
+from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
 
 

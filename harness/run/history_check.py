@@ -14,7 +14,8 @@ from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count, format_invalid_reason
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.result import Result, Verdict, Violation
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Identity, plain_words
 from splitbrain.harness.legacy_failure_signatures import without_details

@@ -19,7 +19,8 @@ from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares, find_last_error, is_timeout_error
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
-from splitbrain.harness.run.exit_monitor import Exit, find_unexplained_exits, follows_corruption
+from splitbrain.harness.run.exit_monitor import Exit
+from splitbrain.harness.run.exit_policy import find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
 from splitbrain.harness.run.observations import Observations

@@ -42,7 +42,8 @@ from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import availability_from_history, external_interference, status_log
 from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
-from splitbrain.harness.run.exit_monitor import ExitMonitor, ExitPolicy
+from splitbrain.harness.run.exit_monitor import ExitMonitor
+from splitbrain.harness.run.exit_policy import ExitPolicy
 from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable

@@ -11,8 +11,9 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.history import Key
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.raft.check_traces import InvariantViolation
-from splitbrain.checkers.result import Counterexample, IsolationAnomaly
+from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.failure_signature import Identity
 
 MAX_STORED_KEYS = 100

@@ -22,7 +22,8 @@ from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.shrink.worker_pool import RefusedError, measure_cpu_s
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.saved_run import load_results
-from splitbrain.harness.test import Test, validate_test
+from splitbrain.harness.test import Test
+from splitbrain.harness.validate_test import validate_test
 
 _SHORT_RECOVERY_S = 6.0
 """The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from splitbrain.harness.define_test import fix_tuning, node_names, with_schedule
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
@@ -24,7 +25,8 @@ from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import read_timeouts
-from splitbrain.harness.test import Test, fix_tuning, node_names, validate_test, with_schedule
+from splitbrain.harness.test import Test
+from splitbrain.harness.validate_test import validate_test
 from splitbrain.harness.workloads.rate_and_worker_groups import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)

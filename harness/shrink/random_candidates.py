@@ -11,13 +11,14 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.trace_triggered import COMMON_EVENT
 from splitbrain.harness.nemesis.targets import LEADER, LEADER_OPTIONS
 from splitbrain.harness.shrink.smaller_variants import MS, clear_targets, is_closing, limit_ns, with_faults
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 
 MIN_NODES = 3
 """Two nodes would often suffice, but then any fault removes the majority, which makes the example less convincing."""

@@ -11,10 +11,11 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness.define_test import node_names, with_schedule
 from splitbrain.harness.generator.explicit_operations import Operations, ScheduledOperation
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.test import Test, node_names, with_schedule
+from splitbrain.harness.test import Test
 
 T = TypeVar("T")
 

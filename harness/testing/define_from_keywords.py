@@ -7,12 +7,13 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.define_test import define
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit_operations import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.scenario_file import load_scenario
-from splitbrain.harness.test import Test, define
+from splitbrain.harness.test import Test
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
 """The defaults that differ from those of `splitbrain run`: a suite has many tests, so each must be fast."""

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.result import IsolationAnomaly, Violation
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.violation import Violation
 from splitbrain.harness.escape import shell
 from splitbrain.harness.testing.assertions import VIOLATION_ATTRIBUTE
 from splitbrain.harness.testing.history_recorder import Recorder

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.models.model import Projections as Projections
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
-    from splitbrain.checkers.result import Violation as Violation
+    from splitbrain.checkers.violation import Violation as Violation
     from splitbrain.harness.environments.node_location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.explicit_operations import ScheduledOperation as ScheduledOperation
@@ -66,7 +66,8 @@ _MODULES = {
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
-    "checkers.result": ("Result", "Verdict", "Violation"),
+    "checkers.result": ("Result", "Verdict"),
+    "checkers.violation": ("Violation",),
     "harness.environments.node_location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),

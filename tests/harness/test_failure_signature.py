@@ -12,7 +12,8 @@ from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.raft.violation_kinds import Finding
-from splitbrain.checkers.result import Result, Verdict, Violation
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details

@@ -18,9 +18,9 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.replay_artefact import build_artefact, read_artefact
-from splitbrain.harness.test import validate_test
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
+from splitbrain.harness.validate_test import validate_test
 from support import ROOT
 
 SEEDS = range(4 * len(swarm.PROFILES))

@@ -26,7 +26,7 @@ from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import get_label
 from splitbrain.checkers.models.queues_and_stack import merge_unobserved_values
 from splitbrain.checkers.models.validating_wrapper import BuiltInStep
-from splitbrain.checkers.result import Violation
+from splitbrain.checkers.violation import Violation
 
 MINIMIZATION_SHARE = 0.6  # of the seconds left; the rest is for the confirmation
 STEPS_PER_TEST, STEPS_PER_OPERATION = 20_000, 4  # to decide one candidate, plus twice what the engine took

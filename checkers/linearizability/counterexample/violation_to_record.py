@@ -17,7 +17,7 @@ from splitbrain.checkers.linearizability.counterexample.value_precedence_graph i
     find_shortest_cycle,
 )
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.result import Counterexample, Precedence, Step, Violation, WindowOperation
+from splitbrain.checkers.violation import Counterexample, Precedence, Step, Violation, WindowOperation
 
 MAX_STATES = 100
 MAX_VALUE_BYTES = 4_000  # as JSON

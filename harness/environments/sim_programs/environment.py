@@ -39,9 +39,10 @@ from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.environments.sim_programs.adapter_main import AdapterSettings, AdapterSide
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
-from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles, find_library_versions
+from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles
 from splitbrain.harness.environments.sim_programs.host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
+from splitbrain.harness.environments.sim_programs.library_versions import find_library_versions
 from splitbrain.harness.environments.sim_programs.node import ProgramNode
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS

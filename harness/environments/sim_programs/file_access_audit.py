@@ -1,18 +1,16 @@
-"""What the files that simulated programs open reveal: the versions of their libraries, and state outside the run."""
+"""Track the files that simulated programs open, and detect those that hold state outside the run."""
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 
-_PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
 _NOT_STATE: Final = r"/proc/|/sys/|/dev/(?!shm/)"
 
 
@@ -47,21 +45,3 @@ class OpenedFiles:
         inside = tuple(f"{directory}/" for directory in directories)  # SQLite, for one, opens files by their real paths
         shared = (path for path, writers in self._writers.items() if writers and self._readers[path])
         return next((path for path in shared if not path.startswith(inside)), None)
-
-
-def find_library_versions(paths: Iterable[str]) -> dict[str, str]:
-    """Return the versions of the installed distributions that these files belong to, by name."""
-    packages = {match.groups() for path in paths if (match := re.match(_PACKAGE, path))}
-    versions = [_map_distributions(directory, os.stat(directory).st_mtime_ns).get(name) for directory, name in packages]
-    return dict(sorted(filter(None, versions)))
-
-
-@lru_cache(maxsize=8)
-def _map_distributions(directory: str, modified_ns: int) -> Mapping[str, tuple[str, str]]:
-    """Return the name and version of the distribution that provides each top-level module of a directory."""
-    distributions = {}
-    for record in sorted(Path(directory).glob("*.dist-info/RECORD")):
-        name, _, version = record.parent.name.removesuffix(".dist-info").partition("-")
-        for module in set(re.findall(r"(?m)^(\w+)(?:/|\.py,|\.[\w.-]*so,)", record.read_text(errors="replace"))):
-            distributions[module] = name.lower().replace("_", "-"), version
-    return distributions

@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import Final
 
 from splitbrain.harness.environments.sim_programs.fork_server import ForkServer, Interpreter, start_with_preloads
-from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
+from splitbrain.harness.environments.sim_programs.process_watchdog import read_process_state
 
 _MAX_IDLE_SERVERS: Final = 6
 

@@ -6,11 +6,12 @@ from random import Random
 
 from splitbrain.harness.agent.measurement_types import MemoryUse
 from splitbrain.harness.environments.base import Capability, FaultActions
+from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import size_megabytes
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _MIN_ALLOCATED_FRACTION = 0.9
 """The fraction of the requested memory that must be allocated for the fault to count as proved."""

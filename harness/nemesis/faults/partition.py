@@ -9,12 +9,13 @@ from itertools import permutations
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
+from splitbrain.harness.nemesis.cluster_view import ClusterDownError, ClusterView, NoTargetError
 from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
-from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE, ClusterDownError, ClusterView, NoTargetError
+from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE
 
 
 class Partition(Injection, frozen=True):

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
-from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.targets import choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}

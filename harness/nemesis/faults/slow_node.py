@@ -9,12 +9,13 @@ import msgspec
 
 from splitbrain.harness.agent.measurement_types import CpuQuota, Slowdown
 from splitbrain.harness.environments.base import Capability, FaultActions
+from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import share, time_ms
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _MIN_OBSERVED_FRACTION = 0.5
 """The fraction of the requested stop time that must be observed. It is low because a period has only a few samples."""

@@ -14,18 +14,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from splitbrain.checkers import formats
-from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.formats.open_file import resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
-from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck, ModelResult
-from splitbrain.checkers.inference.parse_init_option import InitialValue
-from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm
-from splitbrain.checkers.linearizability.counterexample import violation_to_record
-from splitbrain.checkers.models.model import ModelError
+from splitbrain.checkers.inference.check_with_inference import ModelResult
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.models.property_models import claims_linearizability
-from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Result, Verdict
+from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.failure_signature import Signature
@@ -33,7 +29,6 @@ from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.fault_evidence_text import describe_evidence
-from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page import failure_context, shrunk_run
 from splitbrain.harness.report.page.chart_data_types import (
     ClockErrorPeriod,
@@ -44,12 +39,22 @@ from splitbrain.harness.report.page.chart_data_types import (
     Period,
 )
 from splitbrain.harness.report.page.document import PageText, render_run_page
+from splitbrain.harness.report.page.fault_tables import build_tables
 from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
-from splitbrain.harness.report.page.operation_columns import TimeScale, encode_columns, sample_indexes
+from splitbrain.harness.report.page.operation_columns import encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_time_arrays import Spans
 from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
+from splitbrain.harness.report.page.recheck_history import (
+    CHECK_LIMIT_S,
+    Example,
+    check_with_guessed_model,
+    extract_counterexample,
+    find_counterexample,
+    list_failed_checks,
+)
 from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
+from splitbrain.harness.report.page.time_scale import TimeScale
 from splitbrain.harness.report.page.verdict_section import (
     render_additional_violation,
     render_counterexample,
@@ -58,7 +63,6 @@ from splitbrain.harness.report.page.verdict_section import (
     render_timeline,
     render_tolerated_exits,
 )
-from splitbrain.harness.report.power_failure_losses import read_losses
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.cited_log_line import find_cited_line
 from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
@@ -69,24 +73,15 @@ from splitbrain.harness.stored_runs.job_and_row_files import load_row
 from splitbrain.harness.stored_runs.saved_run import (
     SavedResults,
     SavedTest,
-    convert_or_none,
     read_events,
     read_results,
     read_test,
 )
 from splitbrain.harness.untrusted_files import BadRecord, node_files
-from splitbrain.harness.workloads import WORKLOADS
-
-_Example = Counterexample | IsolationAnomaly
-CHECK_LIMIT_S = 120.0
-_LIVE_CHECK_LIMIT_S = 2.0
-"""The time limit for checking a run that is still in progress, whose page is rebuilt every few seconds."""
 
 _MAX_FAILED_OPERATIONS = 5
 _MIN_OPERATIONS_FOR_STATISTICS = 100
 _MAX_NODES = 200
-_MAX_LOST_FILES = 10
-_MAX_LOSS_ROWS = 300
 _MAX_VERSIONS_LENGTH = 1000
 _PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
 
@@ -111,7 +106,7 @@ def build_report(path: Path, signature: Signature | None = None) -> Report:
     if (file := find_history_file(path)) is None:
         return _build_run_report(path, signature)
     loaded = formats.load(file)
-    return build_file_report(file, loaded.history, _check_with_guessed_model(loaded, CHECK_LIMIT_S))
+    return build_file_report(file, loaded.history, check_with_guessed_model(loaded, CHECK_LIMIT_S))
 
 
 def find_history_file(path: Path) -> Path | None:
@@ -141,7 +136,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     rows = read_fault_rows(directory, results) if results else fault_rows(read_events(directory / HISTORY) or ())
     faults = list(map(_build_fault_period, rows))
     isolation = read_isolation_level(directory)
-    example = _find_counterexample(history, results, test, isolation)
+    example = find_counterexample(history, results, test, isolation)
     spans = Spans(history, scale)
     origin, samples = results.origin if results else None, _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
@@ -154,7 +149,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
-        heading=meaning(results.verdict, _list_failed_checks(results), isolation, is_about_order)
+        heading=meaning(results.verdict, list_failed_checks(results), isolation, is_about_order)
         if results
         else "no results yet",
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
@@ -167,7 +162,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         commands=_suggest_commands(directory, results, test),
         evidence=_render_evidence(results, example, history, data, violation),
         timeline=render_timeline(timeline(directory, signature)),
-        tables=_build_tables(results, faults),
+        tables=build_tables(results, faults),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
         original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
         diagram=shrunk_run.render_stored_diagram(directory),
@@ -203,7 +198,7 @@ def build_file_report(path: Path, history: History, outcome: ModelResult, argume
         history = normalize_history(history, result.violation.judge)
     level = result.isolation.level if result.isolation and "--isolation" in arguments else None
     scale = TimeScale.from_history(history)
-    example = _extract_counterexample(result)
+    example = extract_counterexample(result)
     data = _build_page_data(history, Spans(history, scale), scale, [], example, None, [])
     content = PageText(
         title=f"{path.name}: {result.verdict}",
@@ -219,67 +214,12 @@ def build_file_report(path: Path, history: History, outcome: ModelResult, argume
     return Report(content, data)
 
 
-def _find_counterexample(
-    history: History, results: SavedResults | None, test: SavedTest, isolation: str | None
-) -> _Example | None:
-    """Return the run's stored counterexample, or else search for one. The search is brief for a run without results.
-
-    Return None if the run has results and its check `linearizable` did not fail, or if no counterexample is found.
-    """
-    if results is None:
-        return _extract_counterexample(_check_with_workload(history, _LIVE_CHECK_LIMIT_S, test, isolation))
-    if "linearizable" not in _list_failed_checks(results):
-        return None
-    saved = results.checks["linearizable"].violation
-    if saved is None:
-        return _extract_counterexample(_check_with_workload(history, CHECK_LIMIT_S, test, isolation))
-    return convert_or_none(saved, Counterexample) or convert_or_none(saved, IsolationAnomaly)
-
-
-def _extract_counterexample(result: Result) -> _Example | None:
-    """Return the result's linearizability violation in stored form, or else its isolation anomaly, or None."""
-    return result.anomaly if result.violation is None else violation_to_record.serialize_violation(result.violation)
-
-
-def _check_with_workload(history: History, limit_s: float, test: SavedTest, isolation: str | None) -> Result:
-    """Check a history with its workload's checker. User code is never imported: its model is inferred instead."""
-    budget, workload = Budget(seconds=limit_s), test.workload
-    if workload in WORKLOADS or workload in WORKLOADS.installed:
-        instance = WORKLOADS.find(workload)()
-        instance.isolation, instance.consistency = isolation, test.consistency or instance.consistency
-        return instance.check(history, budget)
-    loaded = formats.LoadedHistory(history, "jsonl", keyed=False)
-    return _check_with_guessed_model(loaded, limit_s, test.consistency).result
-
-
-def _check_with_guessed_model(
-    loaded: formats.LoadedHistory, limit_s: float, consistency: str | None = None
-) -> ModelResult:
-    """Check a history with the default options of `splitbrain check`."""
-    meter = Meter(Budget(seconds=limit_s))
-    try:
-        return check_and_confirm(ModelCheck(loaded, AUTO, InitialValue(), meter, consistency=consistency))
-    except ModelError as error:
-        return build_refused_outcome(loaded.history, error)
-
-
-def build_refused_outcome(history: History, error: ModelError) -> ModelResult:
-    """Return the unknown outcome of a history that is ambiguous or fits no model. Its operations can still be shown."""
-    return ModelResult(
-        "", Result(verdict=Verdict.UNKNOWN, reason=str(error), engine="none", operations=len(history)), ()
-    )
-
-
-def _list_failed_checks(results: SavedResults) -> list[str]:
-    return [name for name, check in results.checks.items() if check.verdict is Verdict.INVALID]
-
-
 def _build_page_data(
     history: History,
     spans: Spans,
     scale: TimeScale,
     faults: Sequence[FaultPeriod],
-    example: _Example | None,
+    example: Example | None,
     test: SavedTest | None,
     nodes: Sequence[NodeTimeline],
 ) -> PageData:
@@ -335,7 +275,7 @@ def _find_violation_period(results: SavedResults | None, known: Mapping[str, Per
     """Return when the first failed check failed, if it has a time. `known` has the periods of some checks by name."""
     if results is None:
         return known["linearizable"]
-    name = next(iter(_list_failed_checks(results)), "")
+    name = next(iter(list_failed_checks(results)), "")
     time_s = violation_s(results, name)
     return known.get(name) or (None if time_s is None else Period(1000 * time_s, 1000 * time_s))
 
@@ -417,7 +357,7 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
 
 
 def _render_evidence(
-    results: SavedResults | None, example: _Example | None, history: History, data: PageData, violation: Period | None
+    results: SavedResults | None, example: Example | None, history: History, data: PageData, violation: Period | None
 ) -> str:
     """Render the sections that explain the verdict: the first check with that verdict, then all other failures.
 
@@ -450,36 +390,3 @@ def _render_check(name: str, results: SavedResults, history: History, data: Page
     check = results.checks[name]
     context = failure_context.describe_period(violation, data.faults, data.nodes) if violation else []
     return render_failed_check(name, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
-
-
-def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
-    """Return the tables of checks, faults and lost files; none for a run without results."""
-    if results is None:
-        return []
-    checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
-    rows = [
-        (_format_seconds(fault.begin_ms), _format_seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
-        for fault in faults
-    ]
-    return [
-        Table("Checks", ("check", "verdict", "reason"), checks),
-        Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
-        _build_loss_table(results.fault_rows),
-    ]
-
-
-def _build_loss_table(faults: Sequence[FaultRow]) -> Table:
-    """Return the table of what power failures lost, by node and file. The power fails when its fault ends."""
-    rows = [
-        ("" if fault.end is None else _format_seconds(1000 * fault.end), node, *item)
-        for fault in faults
-        for node, loss in read_losses(fault).items()
-        for item in loss.list_items(_MAX_LOST_FILES)
-    ]
-    if len(rows) > _MAX_LOSS_ROWS:
-        rows[_MAX_LOSS_ROWS:] = [("", "", f"({len(rows) - _MAX_LOSS_ROWS:,} more rows, from {RESULTS})", "")]
-    return Table("Lost in power failures", ("fault ended", "node", "file or directory operation", "outcome"), rows)
-
-
-def _format_seconds(ms: float | None) -> str:
-    return "" if ms is None else f"{ms / 1000:.1f} s"

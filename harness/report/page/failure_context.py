@@ -9,7 +9,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.report.html_helpers import escape_html
 from splitbrain.harness.report.page.chart_data_types import FaultPeriod, NodeTimeline, Period
-from splitbrain.harness.report.page.operation_columns import TimeScale
+from splitbrain.harness.report.page.time_scale import TimeScale
 from splitbrain.harness.stored_runs.saved_run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6

@@ -11,7 +11,7 @@ from math import nan
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation, Status
-from splitbrain.harness.report.page.operation_columns import TimeScale
+from splitbrain.harness.report.page.time_scale import TimeScale
 
 Kind = tuple[str, Status]
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.models.property_models import claims_linearizability
-from splitbrain.checkers.result import Counterexample, IsolationAnomaly, Precedence
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, draw_counterexample
 from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg
+from splitbrain.checkers.violation import Counterexample, Precedence
 from splitbrain.harness.report.html_helpers import escape_html, render_table
 from splitbrain.harness.report.page.failure_context import ContextItem
 from splitbrain.harness.run.failure_timeline import TimelineEntry

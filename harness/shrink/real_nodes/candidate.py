@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from splitbrain.harness.define_test import node_names, with_scenario
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.scenario import (
     ALL_NODES,
@@ -20,7 +21,7 @@ from splitbrain.harness.nemesis.scenario import (
     list_single_roles,
 )
 from splitbrain.harness.nemesis.targets import SOURCE
-from splitbrain.harness.test import Test, node_names, with_scenario
+from splitbrain.harness.test import Test
 
 SMALL_CLUSTER = 3
 """The smallest cluster that can elect a new leader."""

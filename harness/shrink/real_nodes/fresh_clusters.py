@@ -19,7 +19,8 @@ from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.search import Outcome
 from splitbrain.harness.store import RunDirectory, Say
-from splitbrain.harness.test import MAX_SEED, Test, validate_test
+from splitbrain.harness.test import MAX_SEED, Test
+from splitbrain.harness.validate_test import validate_test
 
 _MIN_TIMEOUT_S = 10.0
 

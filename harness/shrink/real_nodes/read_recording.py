@@ -9,7 +9,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
-from splitbrain.checkers.result import Counterexample, IsolationAnomaly
+from splitbrain.checkers.isolation_result import IsolationAnomaly
+from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults

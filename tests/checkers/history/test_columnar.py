@@ -9,8 +9,8 @@ from msgspec import UNSET
 from splitbrain.checkers import Event, History, check, models
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
-from splitbrain.checkers.linearizability.dispatch import find_relevant_indexes
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.fuzz import made
 

@@ -16,11 +16,12 @@ from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, e
 from splitbrain.harness.campaign.gate import list_required_faults
 from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan_schema import Plan
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 from support import ROOT
 
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from splitbrain import FaultWindow, ScheduledOperation, simulate, strategies
 from splitbrain.harness.campaign.delete_generated_files import delete, list_run_files
 from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
+from splitbrain.harness.environments.sim_programs.process_watchdog import read_process_state
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run import build_and_run
 from splitbrain.harness.run.replay_artefact import read_artefact

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 
 
 def a_test(nemesis: str, rate: float = 200, time_limit_s: float = 40) -> Test:

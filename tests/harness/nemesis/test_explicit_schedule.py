@@ -8,6 +8,7 @@ import pytest
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.define_test import node_names, with_schedule
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator import AnyOf, Calls, Template, TimeLimit, clients, nemesis
@@ -23,7 +24,8 @@ from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names, validate_test, with_schedule
+from splitbrain.harness.test import Test
+from splitbrain.harness.validate_test import validate_test
 
 S = 1_000_000_000
 

@@ -7,6 +7,7 @@ import pytest
 from splitbrain import System
 from splitbrain.harness.campaign.create import validate_cells
 from splitbrain.harness.campaign.gate import list_required_faults
+from splitbrain.harness.define_test import define
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.errors import UsageError
@@ -16,7 +17,6 @@ from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.run.select_run_faults import select_run_faults
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import define
 
 DEFAULT = OPTIONS["nemesis"].default
 BOTH = {"disk", "clock"}

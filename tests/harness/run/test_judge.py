@@ -12,6 +12,7 @@ from msgspec import structs
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.report.run_text import render, verdict_line
@@ -20,7 +21,7 @@ from splitbrain.harness.run.liveness_violations import unhealthy_violation
 from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 
 
 def a_test(*nemesis):

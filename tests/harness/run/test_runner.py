@@ -11,6 +11,7 @@ from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.environments.base import ConnectFailed
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -18,7 +19,7 @@ from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 from support.sweeps import sweep
 
 ALL = "partition,clock,kill,pause"

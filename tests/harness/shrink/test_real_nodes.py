@@ -23,8 +23,8 @@ from splitbrain.harness.shrink.real_nodes.initial_candidates import Recording, l
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import Outcome, Search
 from splitbrain.harness.store import save
-from splitbrain.harness.test import validate_test
 from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.validate_test import validate_test
 from support import ROOT
 from support.local_commands import run_command
 from support.quirky_system import call_json, run_json, write_adapter

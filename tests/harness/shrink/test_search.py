@@ -27,9 +27,9 @@ from splitbrain.harness.shrink.recorded_failure import read_failure
 from splitbrain.harness.shrink.search import Search
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
-from splitbrain.harness.test import validate_test
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
+from splitbrain.harness.validate_test import validate_test
 from support import ROOT
 
 MS = 1_000_000

@@ -15,11 +15,11 @@ import pytest
 
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.cli import call
+from splitbrain.harness.define_test import define, with_schedule
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import define, with_schedule
 from support import ROOT
 
 EXAMPLE = ROOT / "examples" / "http_register" / "http_register.py"

@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Model, Operation, check
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import MAX_VALUE_BYTES, serialize_violation
-from splitbrain.checkers.result import Counterexample
+from splitbrain.checkers.violation import Counterexample
 
 
 def data_of(operations, model):

@@ -8,8 +8,8 @@ from splitbrain.checkers import Budget, History, Operation, Verdict, check, mode
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, StringTable, encode
 from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.linearizability.dispatch import KeyDecisions
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
 from splitbrain.checkers.linearizability.search.state_strings import INITIAL_NODES, StringStates
 from splitbrain.checkers.linearizability.witness_replay import replay

@@ -10,6 +10,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain import Check, Fault, FaultWindow, System
+from splitbrain.harness.define_test import define, with_schedule
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.custom_fault_calls import _convert_to_json
 from splitbrain.harness.errors import UsageError
@@ -18,8 +19,8 @@ from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesi
 from splitbrain.harness.nemesis.select_faults import select_possible_faults
 from splitbrain.harness.options import Options
 from splitbrain.harness.shrink.original_as_simulated_test import _drop_log_trigger
-from splitbrain.harness.test import define, validate_test, with_schedule
 from splitbrain.harness.untrusted_files import decode
+from splitbrain.harness.validate_test import validate_test
 from support import SUPPORT
 
 ADAPTER = f"{SUPPORT / 'failpoint_store.py'}:FailpointStore"

@@ -11,13 +11,14 @@ from msgspec.structs import asdict
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.pid_file_process import Process
+from splitbrain.harness.define_test import node_names
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.test import Test, node_names
+from splitbrain.harness.test import Test
 from support.sweeps import sweep
 
 NODES = node_names(3)

@@ -168,10 +168,10 @@ def test_a_restarted_node_is_back_within_an_instant_and_can_be_hit_by_others(sim
 
 
 def test_a_run_with_restarts_ends_with_one_of_all_nodes_before_the_last_reads(tmp_path):
+    from splitbrain.harness.define_test import define
     from splitbrain.harness.options import Options
     from splitbrain.harness.run.runner import run
     from splitbrain.harness.store import create_run_directory
-    from splitbrain.harness.test import define
 
     test = define(Options(env="sim", nodes=3, nemesis="restart:leader", time_limit=5.0), seed=1)
     directory = create_run_directory(tmp_path, test.name)

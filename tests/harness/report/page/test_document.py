@@ -118,7 +118,8 @@ def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch
     page = build_report(stale_read).render_html()
     monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
     monkeypatch.setattr(
-        "splitbrain.harness.report.page.collect._check_with_workload", lambda *_, **__: pytest.fail("it was checked")
+        "splitbrain.harness.report.page.recheck_history._check_with_workload",
+        lambda *_, **__: pytest.fail("it was checked"),
     )
     assert build_report(stale_read).render_html() == page
 

@@ -15,7 +15,7 @@ from splitbrain.checkers import Operation, check
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
 from splitbrain.checkers.models import ILLEGAL
-from splitbrain.checkers.result import Step, Violation
+from splitbrain.checkers.violation import Step, Violation
 from splitbrain.harness.report.html_helpers import escape_html
 from splitbrain.harness.report.page.verdict_section import render_counterexample
 from support.fuzz import made

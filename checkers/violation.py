@@ -1,0 +1,207 @@
+"""A violation, and its counterexample as plain data that can be stored and drawn."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import UNSET
+
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import format_key, format_values, one_line
+from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeFormatter, TimeSpan
+from splitbrain.checkers.history.operation import Key, Operation, Process, Status
+from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models.anomaly_names import AnomalyName
+from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey
+
+MAX_ROWS = 100  # of a printed counterexample; further rows are omitted from the middle
+
+
+class ViolationSource(NamedTuple):
+    """The inputs of the check that found a violation. `survey` identifies corrupt replies by their types."""
+
+    history: History
+    model: Model
+    survey: ReplySurvey
+
+
+@dataclass(frozen=True, kw_only=True)
+class Violation:
+    """Explains why a history is not linearizable.
+
+    - `blocked` is the first operation, by return time, that cannot be linearized.
+    - `prefix` is a non-linearizable prefix: every operation called before `blocked` returned, with pending operations
+      marked as indeterminate. It is the shortest one, unless the history is very long or the budget ran out.
+    - `states` are all the states that were possible just before that return; empty if they were not computed.
+    - `window` is the counterexample: a subset of the prefix that the model `judge` rejects by itself. `shortest` is
+      true if no further deletion leaves a counterexample.
+    - `sentence` describes the operations, why they contradict each other, and where they were recorded.
+    - `span` is the time span of the whole run.
+    - `anomaly` is the kind of violation, if known.
+    - `label` is the anomaly that `sentence` names at its end, if any. It may be an engine's provisional guess.
+    - `source` lets a caller search for further violations.
+    """
+
+    key: Key
+    blocked: Operation
+    states: tuple[State, ...]
+    prefix: Sequence[Operation]
+    window: tuple[Operation, ...]
+    sentence: str
+    judge: Model
+    shortest: bool = False
+    span: TimeSpan = UNKNOWN_SPAN
+    anomaly: AnomalyName | None = None
+    label: AnomalyName | None = field(default=None, repr=False, compare=False)
+    source: ViolationSource | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def rows(self) -> list[Operation]:
+        """The counterexample in call order. If it is long, only its first and last operations and `blocked`."""
+        ordered = sorted(self.window, key=lambda op: op.call_rank)
+        if len(ordered) <= MAX_ROWS:
+            return ordered
+        half, blocked = MAX_ROWS // 2, self.blocked.call_rank
+        return ordered[:half] + [op for op in ordered[half:-half] if op.call_rank == blocked] + ordered[-half:]
+
+    @property
+    def statement(self) -> str:
+        """`sentence` as a complete sentence, prefixed with the key."""
+        key = "" if self.key is None else one_line(f"key {format_key(self.key)}: ")
+        text = f"{key}{self.sentence}"
+        return f"{text[:1].upper()}{text[1:]}."
+
+    @property
+    def misfit(self) -> str:
+        """The `blocked` operation as printed in the table, then `statement`. Users' tests match its beginning."""
+        return f"{self.blocked} cannot be placed. {self.statement}"
+
+    def render(self) -> str:
+        """Return the table of the counterexample, followed by the explanation."""
+        return f"{self.table()}\n{self.sentence}"
+
+    def table(self) -> str:
+        """Format the counterexample in call order, with `blocked` marked, followed by the possible states."""
+        where = "" if self.key is None else one_line(f" of key {format_key(self.key)}")
+        heading = "shortest failing window" if self.shortest else "a failing window"
+        times = TimeFormatter(self.window, self.span)
+        title = f"{heading}{where}: {len(self.window)} of {len(self.prefix)} operations{times.unit}"
+        noun = "states" if len(self.states) > 1 else "state"
+        lines = [title, *_format_rows(self, times)]
+        if self.states:
+            caveat = " (counting updates that are not shown)" if self._omits_recent_updates() else ""
+            lines += [f"    possible {noun} when the marked operation returned: {format_values(self.states)}{caveat}"]
+        return "\n".join(lines)
+
+    def _omits_recent_updates(self) -> bool:
+        """Return whether an update that is not in the counterexample may have taken effect after it began."""
+        shown = {op.call_rank for op in self.window}
+        begin = min(shown)
+        return any(
+            op.return_rank > begin and op.call_rank not in shown and not self.judge.is_read_only(op)
+            for op in self.prefix
+        )
+
+
+class WindowOperation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An operation of a counterexample, as plain data. `text` and `when` are formatted for people.
+
+    `result` is unset if the reply only acknowledged the operation. Times are in the unit of the history, and lines
+    refer to its file. Ranks order all calls and returns; `return_rank` is None if the operation never returned. `cut`
+    names the fields whose values were too long, and were replaced by a truncated string.
+    """
+
+    text: str
+    when: str
+    process: Process
+    f: str
+    key: Key = None
+    value: Any = UNSET
+    result: Any = UNSET
+    status: Status
+    error: str | None = None
+    version: int | None = None
+    actual: Any = UNSET
+    cut: Sequence[str] = ()
+    call_time: int | float | None = None
+    return_time: int | float | None = None
+    line: int = 0
+    return_line: int = 0
+    call_rank: int
+    return_rank: int | None = None
+
+
+class Step(msgspec.Struct, frozen=True):
+    """A step of a partial linearization: an index into the counterexample, and the state after that operation."""
+
+    operation: int
+    leaves: str
+
+
+class Precedence(msgspec.Struct, frozen=True):
+    """A value that must come before another one, and why."""
+
+    before: str
+    after: str
+    why: str
+
+
+class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexample", tag_field="kind"):
+    """A violation as plain data of bounded size. It is stored in `results.json`, and reports and diagrams are built on
+    it.
+
+    - `rule` and `shape` form the failure's signature.
+    - `window` holds the operations of the counterexample. Of a very large one, only the first and last are kept, and
+      `left_out` counts the others. `shortest` is true if no further deletion leaves a counterexample.
+    - `blocked` is the operation that cannot be linearized, and `operations` the number called before it returned.
+    - `states` holds the first few of the `state_count` states that all those operations allow, not only `window`.
+    - `order` is a longest partial linearization of `window` that `blocked` cannot follow; empty if operations are left
+      out or none was found.
+    - `cycle` lists values each of which would have to precede the next.
+    """
+
+    rule: str
+    shape: str
+    sentence: str
+    model: str
+    key: Key
+    blocked: WindowOperation
+    window: Sequence[WindowOperation]
+    left_out: int = 0
+    shortest: bool
+    operations: int
+    states: Sequence[str] = ()
+    state_count: int = 0
+    order: Sequence[Step] = ()
+    cycle: Sequence[Precedence] = ()
+
+    def __post_init__(self) -> None:
+        if not all(0 <= step.operation < len(self.window) for step in self.order):
+            raise ValueError("`order` has an operation that is not in the window")
+
+    @property
+    def size(self) -> int:
+        """The number of operations in the counterexample, including omitted ones."""
+        return len(self.window) + self.left_out
+
+    @property
+    def order_before_blocked(self) -> Sequence[Step]:
+        """`order`, or nothing if it includes `blocked`, as it may in the results of earlier releases."""
+        has_blocked = any(self.window[step.operation].call_rank == self.blocked.call_rank for step in self.order)
+        return () if has_blocked else self.order
+
+
+def _format_rows(violation: Violation, times: TimeFormatter) -> list[str]:
+    """Return a line for each operation: mark, call, return, and the operation itself."""
+    rows = violation.rows
+    pairs = [(times.format_call(row), times.format_return(row)) for row in rows]
+    widths = [max(len(pair[side]) for pair in pairs) for side in (0, 1)]
+    blocked = violation.blocked.call_rank
+    lines = [
+        f"  {'>' if row.call_rank == blocked else ' '} {call:>{widths[0]}} .. {end:>{widths[1]}}  {row}"
+        for row, (call, end) in zip(rows, pairs, strict=True)
+    ]
+    if len(rows) < len(violation.window):
+        lines.insert(MAX_ROWS // 2, f"    ... {len(violation.window) - len(rows)} more ...")
+    return lines
