@@ -25,7 +25,7 @@ from statistics import median
 
 from repeated_runs import print_table
 
-from splitbrain.harness.agent import control_socket
+from splitbrain.harness.agent import layer_daemon_rpc
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.node_location import SERVICE_PORT, NodeLocation
 from splitbrain.harness.systems.base import System
@@ -114,7 +114,7 @@ def disk_layer(node: NodeLocation) -> Iterator[None]:
     try:
         yield
     finally:
-        control_socket.call(socket, "stop", export=False)
+        layer_daemon_rpc.call(socket, "stop", export=False)
         daemon.wait(TIMEOUT_S)
 
 

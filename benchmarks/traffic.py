@@ -23,7 +23,7 @@ from dataclasses import asdict
 
 from splitbrain.harness.agent.iptables_rules import queue_rules
 from splitbrain.harness.agent.nfqueue import PacketQueue
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments import reexec_in_namespace
 
 OURS, PEER = "127.0.1.2", "127.0.1.1"

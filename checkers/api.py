@@ -29,7 +29,7 @@ from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.bank import describe_bank_check
 from splitbrain.checkers.models.expand_queue_drains import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
-from splitbrain.checkers.models.lock_owners import resolve_lock_owners
+from splitbrain.checkers.models.infer_lock_owners import resolve_lock_owners
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.models.property_models import (
     BROADCAST,

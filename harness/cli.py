@@ -19,8 +19,8 @@ import click
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import build_command
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.streams import Streams
-from splitbrain.harness.commands.console.terminal import Terminal
 from splitbrain.harness.errors import (
     EnvironmentFailure,
     Interrupted,

@@ -51,7 +51,8 @@ class Failure(Protocol):
     @property
     def reason(self) -> str: ...
     @property
-    def detail(self) -> str: ...
+    def detail(self) -> str:
+        """The long text of the violation, such as its counterexample."""
 
 
 class FailedCheck(Failure, Protocol):

@@ -46,7 +46,7 @@ STATUS_LOG = "status.jsonl"
 """How each real node was doing over time; see `run.status_log`."""
 
 PRINTED_LINES = "output.jsonl"
-"""What a simulated program printed, and when, in its node's directory; see `environments.program_output_file`."""
+"""What a simulated program printed, and when, in its node's directory; see `environments.timestamped_output`."""
 
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""

@@ -66,7 +66,7 @@ PURE = [
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
     *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
-    *(AGENT / f"{name}.py" for name in ("packet_scheduler", "iptables_rules")),
+    *(AGENT / f"{name}.py" for name in ("traffic_shaping_model", "iptables_rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")

@@ -3,7 +3,7 @@
 import re
 from shlex import quote
 
-from splitbrain.checkers.formats.field_mapping import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
+from splitbrain.checkers.formats.fields_to_events import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, one_line
 from splitbrain.checkers.history.hashable_values import TRUE

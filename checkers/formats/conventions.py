@@ -43,8 +43,8 @@ class Conventions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
       raises HistoryError if they are ambiguous. "no" leaves all values unchanged.
     - `order`: "file" orders events by index or line, and "time" by timestamp. "auto" uses timestamps if several logs
       were concatenated.
-    - `fields`: the field name in the file for any of the roles in `field_mapping.ROLES`. A name with dots is a path to
-      a nested field. The roles `key`, `cas` and `result` take several names, separated by commas.
+    - `fields`: the field name in the file for any of the roles in `fields_to_events.ROLES`. A name with dots is a path
+      to a nested field. The roles `key`, `cas` and `result` take several names, separated by commas.
     - `renames`: the name that the models know for each name of an operation, or of an outcome, in the file.
     - `ignore`: fields that have no role. With `strict`, any other field without a role raises HistoryError.
     - `empty`: the text of the value that stands for an empty queue or a missing key, and is read as null.

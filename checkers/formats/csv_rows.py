@@ -10,8 +10,13 @@ from itertools import chain
 
 import msgspec
 
-from splitbrain.checkers.formats.csv_numbers import NumberCells
-from splitbrain.checkers.formats.field_mapping import OPERATION_ALIASES, REQUIRED_FIELDS_HINT, FieldMapper, matches_name
+from splitbrain.checkers.formats.csv_number_ambiguity import NumberCells
+from splitbrain.checkers.formats.fields_to_events import (
+    OPERATION_ALIASES,
+    REQUIRED_FIELDS_HINT,
+    FieldMapper,
+    matches_name,
+)
 from splitbrain.checkers.history.file_limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError
 

@@ -7,9 +7,9 @@ A map is regular if it is on one line, is an event of a numbered process, and ha
 from collections.abc import Iterable, Iterator
 from io import BytesIO
 
-from splitbrain.checkers.formats.batches import Batch, singly
 from splitbrain.checkers.formats.edn_parser import FileReader
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.event_batches import Batch, singly
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.jepsen_edn import FormConverter
 from splitbrain.checkers.formats.kernels import operation_maps as k
 from splitbrain.checkers.formats.kernels.edn_to_json import create_writer

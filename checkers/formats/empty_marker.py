@@ -6,7 +6,7 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.batches import Batch
+from splitbrain.checkers.formats.event_batches import Batch
 from splitbrain.checkers.history.hashable_values import Word
 from splitbrain.checkers.history.operation import Event, HistoryError
 

@@ -13,8 +13,8 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.edn_parser import Pair
+from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 

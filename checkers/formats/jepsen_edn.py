@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats import edn_parser
 from splitbrain.checkers.formats.calls_and_returns import translate_kind
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.independent_keys import is_transaction
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import Word, freeze

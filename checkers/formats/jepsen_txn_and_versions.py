@@ -9,7 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.batches import Batch, NumberedEvents
+from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.independent_keys import is_transaction
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 

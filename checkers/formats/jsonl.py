@@ -9,8 +9,8 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.batches import Batch
-from splitbrain.checkers.formats.field_mapping import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
+from splitbrain.checkers.formats.event_batches import Batch
+from splitbrain.checkers.formats.fields_to_events import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
 from splitbrain.checkers.formats.multiline_json import decode_object
 from splitbrain.checkers.formats.open_file import count_lines, open_binary
 from splitbrain.checkers.history import History

@@ -9,12 +9,12 @@ from collections.abc import Generator, Iterable, Iterator
 from io import BytesIO
 from typing import Protocol
 
-from splitbrain.checkers.formats.batches import Batch, NumberedEvents, singly
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents, singly
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.jepsen_operation_lines import EventBuilder
 from splitbrain.checkers.formats.kernels.edn_to_json import create_writer
 from splitbrain.checkers.formats.kernels.edn_values import create_scanner
-from splitbrain.checkers.formats.kernels.operation_lines import Prefixes, read_lines
+from splitbrain.checkers.formats.kernels.jepsen_log_lines import Prefixes, read_lines
 from splitbrain.checkers.history.operation import Event
 
 MASK_DIGITS = bytes.maketrans(b"123456789", b"0" * 9)

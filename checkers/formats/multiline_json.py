@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, too_deep_message
 from splitbrain.checkers.history.operation import Event, HistoryError
 

@@ -20,7 +20,6 @@ from splitbrain.checkers.formats import (
     multiline_json,
     unmapped_fields,
 )
-from splitbrain.checkers.formats.batches import Batch, NumberedEvents, flatten, merge_small, singly
 from splitbrain.checkers.formats.conventions import (
     DEFAULT_CONVENTIONS,
     FAILED_CAS_BY_FORMAT,
@@ -29,9 +28,10 @@ from splitbrain.checkers.formats.conventions import (
     apply_conventions,
     is_native,
 )
-from splitbrain.checkers.formats.csv_numbers import NumberCells
+from splitbrain.checkers.formats.csv_number_ambiguity import NumberCells
 from splitbrain.checkers.formats.detect import Format, detect_format
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents, flatten, merge_small, singly
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.independent_keys import Keyed
 from splitbrain.checkers.formats.open_file import LineReader, PipeCopy, open_binary, resolve_history_path
 from splitbrain.checkers.history import History
@@ -225,7 +225,7 @@ def _store_values_as_text(recording: Recording, form: Format, fields: FieldMappe
 
         recording.table, fields.raw_values = LazyJsonTable(recording.source, recording.table.limits), True
     elif form in JEPSEN_FORMATS:
-        from splitbrain.checkers.formats.edn_transactions import LazyEdnTable
+        from splitbrain.checkers.formats.lazy_edn_table import LazyEdnTable
 
         recording.table, fields.raw_values = LazyEdnTable(recording.source, recording.table.limits), True
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from shlex import quote
 
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.display import format_value, format_values, one_line
 

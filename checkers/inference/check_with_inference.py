@@ -17,9 +17,9 @@ from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
+from splitbrain.checkers.inference.check_update_results import SIZE, STATUS, apply_meanings
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
 from splitbrain.checkers.inference.parse_init_option import InitialValue
-from splitbrain.checkers.inference.return_value_models import SIZE, STATUS, apply_meanings
 from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.linearizability.check import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
@@ -65,7 +65,7 @@ class ModelCheck(Struct, frozen=True):
     """The check of a loaded history.
 
     With `counts_versions`, versions are known to count the updates of each key. `results` says what the updates of some
-    names return, as one of `return_value_models.MEANINGS`.
+    names return, as one of `check_update_results.MEANINGS`.
     """
 
     loaded: formats.LoadedHistory

@@ -19,7 +19,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value, format_values, one_line
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.inference.check_with_inference import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
-from splitbrain.checkers.inference.key_ambiguity import describe_fields, require_no_other_key
+from splitbrain.checkers.inference.ignored_key_fields import describe_fields, require_no_other_key
 from splitbrain.checkers.inference.recheck import recheck, reload
 from splitbrain.checkers.inference.return_value_ambiguity import confirm_results, resolve_names
 from splitbrain.checkers.inference.vacuous_history import explain_vacuous_history

@@ -10,12 +10,12 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.empty_marker import OVERWRITES
-from splitbrain.checkers.formats.field_mapping import HTTP_OUTCOMES, OUTCOMES
+from splitbrain.checkers.formats.fields_to_events import HTTP_OUTCOMES, OUTCOMES
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
 from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
 from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Boolean, Map
-from splitbrain.checkers.inference import return_value_models as meanings
+from splitbrain.checkers.inference import check_update_results as meanings
 from splitbrain.checkers.inference.check_with_inference import ModelCheck, ModelResult
 from splitbrain.checkers.inference.recheck import require_budget
 from splitbrain.checkers.models import ModelError

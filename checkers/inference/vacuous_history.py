@@ -1,6 +1,6 @@
 """Detect histories that hold too little to be invalid: they have no values, no usable times or no updates."""
 
-from splitbrain.checkers.formats.field_mapping import QUERIES
+from splitbrain.checkers.formats.fields_to_events import QUERIES
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.result import Result, Verdict

@@ -16,7 +16,7 @@ CHECKERS = "splitbrain.checkers."
 SOURCES = {
     "columns": tuple(f"history.columnar.{module}" for module in ("column_kernels", "event_kernels", "string_buffer")),
     "edn": tuple(
-        f"formats.kernels.{module}" for module in ("edn_values", "edn_to_json", "operation_maps", "operation_lines")
+        f"formats.kernels.{module}" for module in ("edn_values", "edn_to_json", "operation_maps", "jepsen_log_lines")
     ),
     "queue": tuple(
         f"linearizability.queue.{module}"

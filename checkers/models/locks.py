@@ -3,7 +3,7 @@
 `lock` is held until its owner releases it. Acquiring it while another owner holds it is a violation.
 
 `reentrant-lock` also lets its holder acquire it again, and is free once each acquisition has been released. If no
-operation names an owner, `lock_owners` makes each process one.
+operation names an owner, `infer_lock_owners` makes each process one.
 
 `fenced-lock` is held for at most one lease, and every `acquire` returns a fencing token. A holder whose lease has
 expired may still believe that it holds the lock. That is not a bug in the lock, since the protected resource rejects
@@ -20,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.removal_index import RemovalIndex
+from splitbrain.checkers.models.set_and_lock_removals import RemovalIndex
 
 OPERATIONS = frozenset({"acquire", "release"})
 

@@ -28,7 +28,7 @@ from splitbrain.checkers.models.find_stale_reads import (
     find_stale_observations,
 )
 from splitbrain.checkers.models.model import Anomaly
-from splitbrain.checkers.models.removal_index import RemovalIndex
+from splitbrain.checkers.models.set_and_lock_removals import RemovalIndex
 from splitbrain.checkers.models.set_contains_anomalies_and_order import find_membership_anomaly
 
 READS = frozenset({"contains", "read"})

@@ -9,7 +9,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, one_line
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.properties import eventual, log, total_queue
+from splitbrain.checkers.properties import eventual_consistency, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
@@ -33,10 +33,11 @@ _CHECKERS = {
         "every acknowledged record was polled, none was duplicated, skipped or reordered, and no offsets conflict",
     ),
     "eventual-set": _Checker(
-        eventual.find_set_violations, "the final reads have every acknowledged element; earlier reads were not checked"
+        eventual_consistency.find_set_violations,
+        "the final reads have every acknowledged element; earlier reads were not checked",
     ),
     "eventual-counter": _Checker(
-        eventual.find_counter_violations,
+        eventual_consistency.find_counter_violations,
         "the final reads count every acknowledged addition once; earlier reads were not checked",
     ),
 }

@@ -17,9 +17,9 @@ from dataclasses import asdict
 from pathlib import Path
 
 from .nfqueue import PacketQueue
-from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .systemd_service import open_node_process
+from .traffic_shaping_model import Traffic
 
 PERIOD_S = 0.1
 _PAGE_BYTES = 4096

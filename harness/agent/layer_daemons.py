@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from . import control_socket, disk_space, mount_namespaces
+from . import disk_space, layer_daemon_rpc, mount_namespaces
 from .disk_layer.backing_store import STORE_NAME
 from .disk_layer.mount import abort_requests
 from .disk_layer.mount import find_obstacle as find_mount_obstacle
@@ -72,7 +72,7 @@ class _Daemon:
         if self._failure_file.exists():
             raise ProcessError(self._failure_file.read_text(encoding="utf-8"))
         try:
-            return control_socket.call(self.socket, verb, **arguments)
+            return layer_daemon_rpc.call(self.socket, verb, **arguments)
         except OSError as error:
             self._require_running()
             failure = f"the daemon of the {self._name} failed: {error}"
@@ -82,7 +82,7 @@ class _Daemon:
     def stop(self, **arguments: object) -> None:
         """Ask the daemon to exit, and kill it if it does not."""
         with suppress(ProcessError, OSError):
-            control_socket.call(self.socket, "stop", **arguments)
+            layer_daemon_rpc.call(self.socket, "stop", **arguments)
             wait_until("it did not exit", lambda: self.process.state() is None, _DEADLINE_S)
         self.process.kill(_DEADLINE_S)
 

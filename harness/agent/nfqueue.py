@@ -6,8 +6,8 @@ process without other busy threads it wakes up on time. Otherwise it waits for t
 
 However the process exits, the kernel drops the held packets and lets all later ones pass.
 
-See `packet_scheduler` for the decision on each packet, `nfqueue_socket` for kernel messages, and `iptables_rules` for
-the rules.
+See `traffic_shaping_model` for the decision on each packet, `nfqueue_socket` for kernel messages, and
+`iptables_rules` for the rules.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from random import Random
 
 from .iptables_rules import queue_marks
 from .nfqueue_socket import DROP, REPEAT, Packet, PacketVerdict, QueueSocket
-from .packet_scheduler import NOTICEABLE_NS, Scheduler, Traffic
+from .traffic_shaping_model import NOTICEABLE_NS, Scheduler, Traffic
 
 _MAX_LENGTH = 65536
 _BATCH_SIZE = 64

@@ -17,9 +17,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import disk_space, faketime, layer_daemons, mount_namespaces
+from . import disk_space, layer_daemons, libfaketime_probe, mount_namespaces
 from .background_faults import PERIOD_S, resident_kilobytes
 from .command_runner import CommandResult
+from .exec_commands import NodeCommands
 from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe
@@ -39,10 +40,8 @@ from .measurement_types import (
     QueueCounts,
     Slowdown,
 )
-from .node_commands import NodeCommands
 from .node_process import NodeProcess
 from .node_supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
-from .packet_scheduler import Traffic
 from .pid_file_process import Process
 from .port_listeners import Port
 from .procfs import read_process_state
@@ -50,6 +49,7 @@ from .read_cpu_quota import read_cpu_quota
 from .role_process_trees import RoleTrees
 from .systemd_service import open_node_process
 from .trace_follower import TraceFollower
+from .traffic_shaping_model import Traffic
 
 _DEADLINE_S = 10.0
 _CHUNK_BYTES = 1 << 20
@@ -362,12 +362,12 @@ class Agent:
 
     def faketime(self) -> dict[str, str] | None:
         """Return the environment variables by which libfaketime shifts a node's clock; None if it is not installed."""
-        return faketime.environment_variables(self._directory)
+        return libfaketime_probe.environment_variables(self._directory)
 
     def clock_obstacle(self) -> str | None:
         """Return why libfaketime cannot shift the clock of the running node; None if it seems possible."""
         node = self._node.state()
-        return faketime.find_obstacle(node.pid, self._directory) if node else None
+        return libfaketime_probe.find_obstacle(node.pid, self._directory) if node else None
 
     def observe(self) -> dict[str, object]:
         """Return the externally visible state of the node; see `NodeObservation`."""
@@ -418,10 +418,10 @@ class Agent:
         faults = _select_fields(DiskCounts, _read_counts(self._directory / "disk.json.seen"))
         yield DiskCounts(**faults, free_bytes=disk_space.free_bytes(self._data_directory))
         yield from self._layers.measure()
-        if (self._directory / faketime.FILE).exists() and (
-            variables := faketime.environment_variables(self._directory)
+        if (self._directory / libfaketime_probe.FILE).exists() and (
+            variables := libfaketime_probe.environment_variables(self._directory)
         ):
-            yield faketime.measure_shift(self._directory, variables)
+            yield libfaketime_probe.measure_shift(self._directory, variables)
 
     def follow(self, kinds: list[str], limit_s: float) -> list[tuple[str, int]]:
         """Wait up to `limit_s` for trace events of these kinds; see `TraceFollower.wait`."""

@@ -20,7 +20,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import store
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN
 from splitbrain.harness.run.node_file_listing import list_node_files
-from splitbrain.harness.shrink import summary as shrink
+from splitbrain.harness.shrink import summary_record as shrink
 from splitbrain.harness.stored_runs.saved_run import SavedTest, read_json, read_results, read_test
 from splitbrain.harness.systems import can_simulate
 

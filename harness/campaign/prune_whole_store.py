@@ -34,7 +34,7 @@ import msgspec
 from splitbrain.harness.campaign import delete_generated_files
 from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE
-from splitbrain.harness.campaign.find import CampaignEntry, is_pruned, scan_store
+from splitbrain.harness.campaign.find_campaign import CampaignEntry, is_pruned, scan_store
 from splitbrain.harness.campaign.merge import find_abandoned_drafts, remove_abandoned_drafts
 from splitbrain.harness.campaign.plan_schema import StoreBudget
 from splitbrain.harness.campaign.retention import list_surplus_files, reduce_run

@@ -20,7 +20,7 @@ from splitbrain.harness.campaign.local_pool import terminate_process
 from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
+from splitbrain.harness.shrink.summary_record import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.saved_run import read_json

@@ -26,8 +26,8 @@ from splitbrain.harness.commands.console.flags_from_option_table import (
     dataclass_parameters,
     with_parameters,
 )
-from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.gate_options_and_runner import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
@@ -210,7 +210,7 @@ def _load_campaign_to_resume(
     Its definition and its plan with `options` applied are returned too. Raises `UsageError` if the plan has changed, if
     it is an incomplete merged campaign, or if it runs custom code that the user has not named.
     """
-    from splitbrain.harness.campaign.find import find_campaign, find_campaign_to_resume, require_resumable
+    from splitbrain.harness.campaign.find_campaign import find_campaign, find_campaign_to_resume, require_resumable
     from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
     from splitbrain.harness.campaign.plan_diff import require_unchanged
 

@@ -22,7 +22,7 @@ from splitbrain.checkers.kernels.compilation_status import advise_if_slow
 from splitbrain.harness.commands.check_file import KEYS_SPLIT_NOTE, build_unchecked_result, check_path
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.console.click_from_signature import Argument
-from splitbrain.harness.commands.console.terminal import Terminal, one_line
+from splitbrain.harness.commands.console.output import Terminal, one_line
 from splitbrain.harness.commands.file_result import FileResult
 from splitbrain.harness.errors import UsageError
 

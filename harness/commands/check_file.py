@@ -141,7 +141,7 @@ def _classify_unfinished(outcome: ModelResult, meter: Meter) -> Iterator[Unfinis
 
     Raises UsageError if the check finds no linearization.
     """
-    from splitbrain.checkers.linearizability.info_operation_effects import unfinished
+    from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished
 
     for result, model in outcome.parts:
         if result.isolation is not None:

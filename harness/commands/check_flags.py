@@ -11,11 +11,11 @@ from msgspec import Struct
 from splitbrain.checkers import Budget, ModelError, formats, models
 from splitbrain.checkers.formats.conventions import TIME_ZONE
 from splitbrain.checkers.formats.detect import FORMATS
-from splitbrain.checkers.formats.field_mapping import ROLES
+from splitbrain.checkers.formats.fields_to_events import ROLES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.inference.check_update_results import MEANINGS
 from splitbrain.checkers.inference.check_with_inference import AUTO
 from splitbrain.checkers.inference.parse_init_option import InitialValue, parse_initial_value
-from splitbrain.checkers.inference.return_value_models import MEANINGS
 from splitbrain.checkers.linearizability.dispatch import ENGINES
 from splitbrain.checkers.models.property_models import CONSISTENCIES
 from splitbrain.harness.commands.console.click_from_signature import Flag

@@ -8,7 +8,7 @@ import msgspec
 from splitbrain.checkers.raft.check_traces import TRACE
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.commands.console.terminal import Terminal, printable
+from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.check_result import Check
 from splitbrain.harness.run.raft_invariant_check import check_raft_invariants

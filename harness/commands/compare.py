@@ -11,7 +11,7 @@ from click.exceptions import Exit
 
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
@@ -30,7 +30,7 @@ def compare_command(
     """
     from splitbrain.harness.campaign.audit_completeness import audit_campaign
     from splitbrain.harness.campaign.compare import compare_campaigns
-    from splitbrain.harness.campaign.find import find_campaign
+    from splitbrain.harness.campaign.find_campaign import find_campaign
     from splitbrain.harness.report.gate_and_comparison_markdown import render_comparison
 
     first, second = find_campaign(store, before), find_campaign(store, after)

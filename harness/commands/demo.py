@@ -10,7 +10,7 @@ from click.exceptions import Exit
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import execute, print_results
 from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.define_test import define

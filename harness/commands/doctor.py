@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.checkers.kernels.compilation_status import HOW_TO_COMPILE, explain_uncompiled
 from splitbrain.harness.agent import layer_daemons
-from splitbrain.harness.agent.faketime import find_library
+from splitbrain.harness.agent.libfaketime_probe import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted
 from splitbrain.harness.report.run_text import render, render_screen, verdict_line
@@ -70,7 +70,7 @@ def print_results(test: Test, results: Results, directory: RunDirectory, termina
 
 def write_page(directory: RunDirectory, terminal: Terminal) -> None:
     """Write the report page of a run. The results are already saved, so an error here is only reported."""
-    from splitbrain.harness.report.page.collect import build_report
+    from splitbrain.harness.report.page.build_report import build_report
 
     try:
         directory.page.write_text(

@@ -15,7 +15,7 @@ from splitbrain.checkers.models.property_models import is_property_model
 from splitbrain.harness import escape
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.define_test import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError

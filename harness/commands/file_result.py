@@ -8,7 +8,7 @@ from msgspec import Struct, field
 
 from splitbrain.checkers import Verdict
 from splitbrain.checkers.isolation_result import Isolation
-from splitbrain.harness.commands.console.terminal import printable
+from splitbrain.harness.commands.console.output import printable
 
 
 class UnfinishedOperation(Struct, frozen=True):

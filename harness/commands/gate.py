@@ -11,8 +11,8 @@ from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import dataclass_parameters, with_parameters
-from splitbrain.harness.commands.console.terminal import Terminal
-from splitbrain.harness.commands.gate_common import GateOptions, GateRunner, print_decision
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.gate_options_and_runner import GateOptions, GateRunner, print_decision
 
 
 @with_parameters(dataclass_parameters(GateOptions))
@@ -28,7 +28,7 @@ def gate_command(
     A name or a plan selects its newest campaign, which must have tested what the plan specifies. To apply the gate as
     soon as a campaign ends, use `splitbrain campaign --gate`.
     """
-    from splitbrain.harness.campaign.find import find_campaign_for_gate
+    from splitbrain.harness.campaign.find_campaign import find_campaign_for_gate
 
     options = GateOptions(**flag_values)
     terminal = Terminal(json)

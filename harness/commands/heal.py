@@ -5,7 +5,7 @@ from __future__ import annotations
 from click.exceptions import Exit
 
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.heal import heal, heal_unrecorded
 
 

@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.terminal import Cell, Terminal
+from splitbrain.harness.commands.console.output import Cell, Terminal
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.nemesis import FAULTS

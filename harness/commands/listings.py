@@ -7,7 +7,7 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments.sim import MUTANTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.registry import OpenRegistry

@@ -9,7 +9,7 @@ import sys
 from click.exceptions import Abort, Exit
 
 from splitbrain.harness import exit_codes
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.errors import InterruptedElsewhere
 from splitbrain.harness.heal import heal

@@ -18,7 +18,7 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import execute, print_results
 from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError

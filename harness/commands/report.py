@@ -14,7 +14,7 @@ from splitbrain.checkers.inference.check_with_inference import AUTO
 from splitbrain.harness.commands.check_file import check_loaded, describe_outcome
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.terminal import Terminal, printable
+from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers import Result
     from splitbrain.harness.commands.file_result import FileResult
     from splitbrain.harness.report.html_helpers import Table
-    from splitbrain.harness.report.page.collect import Report
+    from splitbrain.harness.report.page.build_report import Report
 
 STDOUT = Path("-")
 MAX_TABLE_ROWS = 10_000
@@ -47,7 +47,7 @@ def report_command(
     The report of a campaign shows its failures, the verdicts by option, and the changes since the previous campaign.
     A history file is checked with the options of `splitbrain check`, by default for at most two minutes.
     """
-    from splitbrain.harness.report.page.collect import find_history_file
+    from splitbrain.harness.report.page.build_report import find_history_file
 
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
@@ -88,7 +88,7 @@ def _write_run(
     Without `output`, it goes into the run's directory or, for a file, into the working directory. Raises `UsageError`
     rather than overwrite the history.
     """
-    from splitbrain.harness.report.page.collect import build_report, find_history_file
+    from splitbrain.harness.report.page.build_report import build_report, find_history_file
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
     if target.exists() and target.samefile(find_history_file(path) or path):
@@ -122,7 +122,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     If the history is ambiguous or fits no model, the verdict is unknown. Raises `UsageError` instead if the options
     name a model or a promise.
     """
-    from splitbrain.harness.report.page.collect import build_file_report
+    from splitbrain.harness.report.page.build_report import build_file_report
     from splitbrain.harness.report.page.recheck_history import CHECK_LIMIT_S, build_refused_outcome
 
     meter = Meter(Budget(seconds=options.budget.seconds or CHECK_LIMIT_S, bytes=options.budget.bytes))
@@ -177,7 +177,7 @@ def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) ->
 
     Raises `UsageError` if there is no such campaign, or if `suffix` asks for an image.
     """
-    from splitbrain.harness.campaign.find import find_campaign
+    from splitbrain.harness.campaign.find_campaign import find_campaign
     from splitbrain.harness.report.campaign_page import render_campaign_page
     from splitbrain.harness.report.earlier_campaigns import load_campaign_history
     from splitbrain.harness.stored_runs import sqlite_index as catalogue

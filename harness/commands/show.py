@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Annotated
 
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.errors import UsageError
 
 
@@ -39,7 +39,7 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     """
     from splitbrain.harness import untrusted_files
     from splitbrain.harness.campaign.audit_completeness import audit_campaign
-    from splitbrain.harness.campaign.find import find_campaign, list_campaigns
+    from splitbrain.harness.campaign.find_campaign import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.escape import lines, short
 

@@ -10,13 +10,13 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import write_reports
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import shell
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.report.diagram.build import build_diagram
+from splitbrain.harness.report.diagram.build_by_replay import build_diagram
 from splitbrain.harness.report.shrink_text import render_shrink_summary
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.failure_timeline import find_earlier_violations, timeline
@@ -24,7 +24,7 @@ from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.program_search import ProgramSearch
 from splitbrain.harness.shrink.search import Search
-from splitbrain.harness.shrink.summary import SUMMARY, Summary
+from splitbrain.harness.shrink.summary_record import SUMMARY, Summary
 from splitbrain.harness.shrink.worker_pool import WorkerPool, measure_cpu_s
 from splitbrain.harness.store import DIAGRAM, PAGE, RunDirectory, replace_file, save
 from splitbrain.harness.stored_runs.saved_run import SavedResults, load_results

@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import write_reports
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.replay_command_line import replay_command, scenario_command
@@ -33,7 +33,7 @@ from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import Search
 from splitbrain.harness.shrink.real_nodes.search_caveats import list_notes
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
-from splitbrain.harness.shrink.summary import SUMMARY, Size, Summary
+from splitbrain.harness.shrink.summary_record import SUMMARY, Size, Summary
 from splitbrain.harness.store import PAGE, SCENARIO, RunDirectory, replace_file, save
 from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.test import Test

@@ -16,7 +16,7 @@ from splitbrain.harness import exit_codes
 from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.define_test import define
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS

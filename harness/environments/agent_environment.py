@@ -22,12 +22,12 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.command_runner import CommandResult
-from splitbrain.harness.agent.faketime import FILE as FAKETIME_FILE
+from splitbrain.harness.agent.libfaketime_probe import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurement_types import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
 from splitbrain.harness.agent.node_supervisor import KEPT_PATTERNS_FILE
-from splitbrain.harness.agent.packet_scheduler import Traffic
-from splitbrain.harness.environments import clock_modes, node_command_lines
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.environments import adapter_start_commands, clock_modes
 from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
@@ -46,11 +46,11 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.command_errors import describe_failure, describe_status
-from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls, FaultMethods
+from splitbrain.harness.environments.custom_fault_lifecycle import CustomFaultCalls, FaultMethods
 from splitbrain.harness.environments.disk_and_clock_layers import NodeLayers
 from splitbrain.harness.environments.framed_tcp import connect
+from splitbrain.harness.environments.ip_address_owners import AddressBook
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
-from splitbrain.harness.environments.node_address_book import AddressBook
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -193,7 +193,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     def _find_upgrade_obstacle(self) -> str | None:
         """Return why the system has no second version that can run here; None if it has one."""
-        if node_command_lines.defines_upgrade_command(self._system):
+        if adapter_start_commands.defines_upgrade_command(self._system):
             return None
         hint = "define `upgrade_command`, or set `image` and `upgrade_image` and use --env docker"
         return f"{self._system.name} has no second version: {hint}"
@@ -202,7 +202,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         """Return what is wrong with the commands of the new version, so that no node is stopped in vain."""
         for node in self.nodes:
             try:
-                commands = node_command_lines.read_upgraded_commands(self._system, *self._adapter_arguments(node))
+                commands = adapter_start_commands.read_upgraded_commands(self._system, *self._adapter_arguments(node))
             except UsageError as error:
                 return str(error)
             for program, *_ in commands.values():
@@ -285,7 +285,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def _run_setup_commands(self, node: Node) -> None:
         """Run the adapter's setup commands in order. Raises `EnvironmentFailure` for the first one that fails."""
         timeout_s = self._system.startup_timeout_s
-        for command in node_command_lines.read_setup_commands(self._system, *self._adapter_arguments(node)):
+        for command in adapter_start_commands.read_setup_commands(self._system, *self._adapter_arguments(node)):
             status, stdout, stderr = await self._run_setup_command(node, command, timeout_s)
             if status != 0:
                 too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
@@ -326,15 +326,17 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def start(self, node: Node) -> None:
         await self._start_processes(node, self._read_commands(node))
 
-    def _read_commands(self, node: Node) -> node_command_lines.Commands:
+    def _read_commands(self, node: Node) -> adapter_start_commands.Commands:
         """Ask the adapter for the commands of the node's current version, and note their roles."""
         is_upgraded = node in self._upgraded
-        read = node_command_lines.read_upgraded_commands if is_upgraded else node_command_lines.read_start_commands
+        read = (
+            adapter_start_commands.read_upgraded_commands if is_upgraded else adapter_start_commands.read_start_commands
+        )
         commands = read(self._system, *self._adapter_arguments(node))
         self._roles |= commands.keys() - {NO_ROLE}
         return commands
 
-    async def _start_processes(self, node: Node, commands: node_command_lines.Commands) -> None:
+    async def _start_processes(self, node: Node, commands: adapter_start_commands.Commands) -> None:
         for role, command in commands.items():
             await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
 
@@ -356,7 +358,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._upgraded.add(node)
         commands = self._read_commands(node)
         await self._start_processes(node, commands)
-        return node_command_lines.format_commands(commands)
+        return adapter_start_commands.format_commands(commands)
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""

@@ -25,7 +25,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, TypeVarTuple
 import msgspec
 
 from splitbrain.harness.agent.measurement_types import Listener, Measurement, PortUse, ProcessExit, ProcessSample
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.fault_settings import DiskSetting as DiskSetting

@@ -1,7 +1,7 @@
 """The `local` environment: nodes are processes of this machine, in a private namespace (`reexec_in_namespace`).
 
 Each node, with its agent, has a network namespace of its own in there (`node_network_namespaces`), so it can run any
-program. It also has a private /tmp (`node_mounts`).
+program. It also has a private /tmp (`private_tmp_and_mounts`).
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ import msgspec
 from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.layer_daemons import remove_leftovers
 from splitbrain.harness.agent.mount_namespaces import unmount
-from splitbrain.harness.environments import node_mounts, reexec_in_namespace, user_namespace
+from splitbrain.harness.environments import private_tmp_and_mounts, reexec_in_namespace, user_namespace
+from splitbrain.harness.environments.adapter_start_commands import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.node_command_lines import Commands, read_setup_commands, read_start_commands
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.node_network_namespaces import NodeNetworks
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
@@ -64,7 +64,7 @@ class LocalEnvironment(AgentEnvironment):
         self._scratch: ScratchDirectory | None = None
         self._disks: list[str] = []
         self._networks: NodeNetworks | None = None
-        self._private_tmps: dict[Node, node_mounts.PrivateTmp] = {}
+        self._private_tmps: dict[Node, private_tmp_and_mounts.PrivateTmp] = {}
         self._aliases: Path | None = None
         """The directory in which the nodes' directories are mounted a second time, if other users need that."""
 
@@ -134,15 +134,15 @@ class LocalEnvironment(AgentEnvironment):
         try:
             for directory in directories:
                 directory.mkdir(parents=True, exist_ok=True)
-            if may_switch_user and not node_mounts.is_reachable_by_all(directories[0]):
-                self._aliases = node_mounts.mount_aliases(directories)
+            if may_switch_user and not private_tmp_and_mounts.is_reachable_by_all(directories[0]):
+                self._aliases = private_tmp_and_mounts.mount_aliases(directories)
         except OSError as error:
             raise EnvironmentFailure(f"cannot prepare the nodes' directories in {root}: {error.strerror}") from error
         return self._aliases or root
 
     async def _create_private_tmp(self, node: Node) -> None:
         """Create the node's mount namespace. It copies the current mounts, so all others must exist already."""
-        self._private_tmps[node] = await _change_mounts(node, node_mounts.PrivateTmp)
+        self._private_tmps[node] = await _change_mounts(node, private_tmp_and_mounts.PrivateTmp)
         await self._show_machine_tmp(node)
 
     async def _show_machine_tmp(self, node: Node) -> None:

@@ -11,7 +11,7 @@ from splitbrain.harness.campaign.failure_groups import FailureGroup
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.run_text import timeline_lines
 from splitbrain.harness.report.shrink_text import render_shrunk_run
-from splitbrain.harness.shrink.summary import SHRUNK
+from splitbrain.harness.shrink.summary_record import SHRUNK
 from splitbrain.harness.stored_runs.saved_run import read_results
 
 MAX_EXAMPLES = 5
@@ -51,7 +51,7 @@ def save_images(store: Path, failures: Sequence[FailureGroup], directory: Path) 
 
     Raises `UsageError` without matplotlib, `HistoryError` if a run cannot be read.
     """
-    from splitbrain.harness.report.page.collect import build_report
+    from splitbrain.harness.report.page.build_report import build_report
     from splitbrain.harness.report.run_plot import save_image
 
     files = []

@@ -34,7 +34,7 @@ from splitbrain.harness.report.verdict_matrix_and_trend import (
     render_matrix,
     render_trend,
 )
-from splitbrain.harness.shrink.summary import SHRUNK
+from splitbrain.harness.shrink.summary_record import SHRUNK
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.row import Outcome, Row
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.report.power_failure_losses import Loss
 from splitbrain.harness.stored_runs.saved_run import convert_or_none
 from splitbrain.harness.untrusted_files import Count

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
-from splitbrain.harness.run.client_error_counts import error_shares
+from splitbrain.harness.run.client_error_summary import error_shares
 from splitbrain.harness.untrusted_files import BadRecord, require_file
 
 

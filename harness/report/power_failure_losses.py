@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.stored_runs.saved_run import convert_or_none
 from splitbrain.harness.untrusted_files import Count
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from splitbrain.checkers.models.property_models import claims_linearizability
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.nemesis.fault_result_rows import Effect, FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import Effect, FaultRow
 from splitbrain.harness.report.fault_evidence_text import describe_evidence
 from splitbrain.harness.report.operation_errors import render_error_lines
 from splitbrain.harness.report.power_failure_losses import read_losses

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Measurement, Summary
+from splitbrain.harness.shrink.summary_record import SHRUNK, SUMMARY, Measurement, Summary
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.saved_run import read_json, read_test
 

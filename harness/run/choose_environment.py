@@ -21,7 +21,7 @@ from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simul
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
-    from splitbrain.harness.environments.ssh.authentication import SshAccess
+    from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 
 _AUTO_CANDIDATES = ("docker", "local", "sim")
 """The candidates for `--env auto`, most realistic first. Environments on existing machines must be named explicitly."""
@@ -123,6 +123,6 @@ def _require_simulated_programs(system: str) -> None:
 
 def ssh_access(test: Test) -> SshAccess:
     """Return how to log in to the test's machines. Raises `UsageError` for a file that is missing."""
-    from splitbrain.harness.environments.ssh.authentication import SshAccess
+    from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 
     return SshAccess.from_names(test.identity, test.known_hosts, test.accept_unknown_hosts)

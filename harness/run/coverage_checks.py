@@ -12,10 +12,10 @@ from splitbrain.checkers.history import Event, Key, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.nemesis.history_operations import describe_missed_processes, unproved_nodes
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.client_error_counts import describe_last_error
+from splitbrain.harness.run.client_error_summary import describe_last_error
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS

@@ -11,9 +11,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.crash_signatures import format_crash_rule
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.describe_liveness_failures import crash_violation
 from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.exit_policy import ExitPolicy
-from splitbrain.harness.run.liveness_violations import crash_violation
 from splitbrain.harness.run.violation_records import DescribedViolation
 
 _CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")

@@ -12,21 +12,21 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.nemesis.fault import ON
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_result import Check
-from splitbrain.harness.run.client_error_counts import ErrorShare, error_shares, find_last_error, is_timeout_error
+from splitbrain.harness.run.client_error_summary import ErrorShare, error_shares, find_last_error, is_timeout_error
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
 from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.exit_policy import find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
-from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.run.raft_invariant_check import add_lease_caveat, check_raft_invariants
 from splitbrain.harness.run.recovery_check import check_recovery, excuse_corruption
 from splitbrain.harness.run.scenario_rounds import Round
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.swarm import may_break_leases
 from splitbrain.harness.systems import SYSTEMS
@@ -78,7 +78,7 @@ class Results(msgspec.Struct, frozen=True):
 
 def judge(
     test: Test,
-    observations: Observations,
+    observations: RunObservations,
     events: Sequence[Event],
     leader_changes: int | None,
     run: str = "RUN",
@@ -138,17 +138,17 @@ def judge(
     )
 
 
-def _check_traces(test: Test, observations: Observations) -> dict[str, Check]:
+def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]:
     if observations.traces is None:
         return {}
     return {"invariants": check_raft_invariants(observations.traces, test.nodes, observations.origin)}
 
 
-def _list_main_phase_ends(test: Test, observations: Observations) -> Sequence[int]:
+def _list_main_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
     return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
 
 
-def _check_completeness(observations: Observations, checks: Mapping[str, Check]) -> dict[str, Check]:
+def _check_completeness(observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
     """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
     rows, rounds = {}, observations.rounds
     is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
@@ -165,7 +165,7 @@ def _check_completeness(observations: Observations, checks: Mapping[str, Check])
 
 
 def _find_deciding_check(
-    checks: Mapping[str, Check], verdict: Verdict, observations: Observations, events: Sequence[Event]
+    checks: Mapping[str, Check], verdict: Verdict, observations: RunObservations, events: Sequence[Event]
 ) -> Check:
     """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
     first = [checks["nemesis"]] if observations.layer_failure is not None else []
@@ -189,7 +189,7 @@ def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dic
     return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
 
 
-def _check_requested_faults(test: Test, observations: Observations, faults: Sequence[FaultRow]) -> Check:
+def _check_requested_faults(test: Test, observations: RunObservations, faults: Sequence[FaultRow]) -> Check:
     """Return the row that says whether each fault of the test that is possible here took effect."""
     names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)]
     named = {spec.name for spec in test.nemesis if spec.named}
@@ -198,7 +198,7 @@ def _check_requested_faults(test: Test, observations: Observations, faults: Sequ
 
 
 def _check_cluster(
-    test: Test, observations: Observations, events: Sequence[Event], exits: Sequence[Exit]
+    test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
 ) -> dict[str, Check]:
     """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
     policy, patterns = observations.exit_policy, observations.fatal_log_patterns

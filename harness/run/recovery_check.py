@@ -11,24 +11,24 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.run.availability_from_history import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
-from splitbrain.harness.run.client_error_counts import describe_last_error, find_last_error, is_timeout_error
+from splitbrain.harness.run.client_error_summary import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.run.cluster_stalls import find_first_stall
-from splitbrain.harness.run.liveness_violations import (
+from splitbrain.harness.run.describe_liveness_failures import (
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
     unserved_violation,
 )
-from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.is_cluster_answering import find_never_answered, has_served_before_faults
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.run.violation_records import LivenessViolation
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
 
-def check_recovery(test: Test, observations: Observations, events: Sequence[Event]) -> Check:
+def check_recovery(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
     """Check liveness: whether the healed cluster became healthy and served every key.
 
     The check also fails if keys were not served under lasting faults, or if the cluster stalled while no fault was

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Generator, Until
-from splitbrain.harness.nemesis.fault_result_rows import Second
+from splitbrain.harness.nemesis.fault_impact_rows import Second
 from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.nemesis.scenario_player import ScenarioPlayer
 from splitbrain.harness.run.history_file import HistoryFile

@@ -34,13 +34,14 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
 from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
-from splitbrain.harness.nemesis.faults.role_targeting import require_known_role
+from splitbrain.harness.nemesis.faults.process_role_targeting import require_known_role
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
-from splitbrain.harness.run import availability_from_history, external_interference, status_log
+from splitbrain.harness.run import external_interference, is_cluster_answering, status_log
+from splitbrain.harness.run.client_worker import Worker
 from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
 from splitbrain.harness.run.exit_monitor import ExitMonitor
 from splitbrain.harness.run.exit_policy import ExitPolicy
@@ -48,13 +49,12 @@ from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable
 from splitbrain.harness.run.log_patterns import measure_logs
-from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.run.select_run_faults import select_run_faults
-from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.client import Client, is_answer
-from splitbrain.harness.systems.custom_check import list_checks
+from splitbrain.harness.systems.custom_check_base import list_checks
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
@@ -92,7 +92,7 @@ class Session:
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
-        self.observations = Observations(
+        self.observations = RunObservations(
             exit_policy=ExitPolicy.from_system(system),
             traces=directory.path if system.has_raft_traces else None,
             fatal_log_patterns=system.fatal_log_patterns,
@@ -375,7 +375,7 @@ class Session:
         killed = await external_interference.describe_external_kills(self.environment)
         events, limit_s = self.recorder.events(), self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
-        if is_futile or availability_from_history.find_never_answered(events) or membership_problem:
+        if is_futile or is_cluster_answering.find_never_answered(events) or membership_problem:
             return min(limit_s, _SHORT_RECOVERY_LIMIT_S)
         return limit_s
 
@@ -385,7 +385,7 @@ class Session:
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
         if not self.environment.has_processes:
-            return availability_from_history.has_served_before_faults(events)
+            return is_cluster_answering.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
@@ -453,9 +453,7 @@ class Session:
         # The last faults cannot wait, except in the overtime that real nodes get to restart.
         waiting_limit_s = self.test.time_limit_s + (-1 if is_simulated else self.test.recovery_limit_s)
         has_time = now_ns < events[0].time + waiting_limit_s * 1e9
-        return has_time and availability_from_history.is_down(
-            events, now_ns, self._workload.reads if is_simulated else ()
-        )
+        return has_time and is_cluster_answering.is_down(events, now_ns, self._workload.reads if is_simulated else ())
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
         """Return the test's faults that can be injected here, and record the others in `observations.skipped`.

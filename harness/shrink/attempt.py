@@ -18,7 +18,7 @@ from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.run.reproduction_rate import find_recurrence
 from splitbrain.harness.shrink import smaller_variants
-from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.shrink.summary_record import Size
 from splitbrain.harness.shrink.worker_pool import RefusedError, measure_cpu_s
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.saved_run import load_results

@@ -22,7 +22,7 @@ from splitbrain.harness.run.simulator_capabilities import list_simulated_kinds
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
-from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.shrink.summary_record import Size
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test

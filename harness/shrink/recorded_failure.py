@@ -10,7 +10,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
 from splitbrain.harness.shrink.attempt import Target
-from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.shrink.summary_record import Size
 from splitbrain.harness.stored_runs.saved_run import SavedResults, read_results
 
 

@@ -22,7 +22,7 @@ from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Failure, first_leader, try_candidate
 from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.random_candidates import MIN_NODES, generate_candidate
-from splitbrain.harness.shrink.summary import Ending, Size, Summary
+from splitbrain.harness.shrink.summary_record import Ending, Size, Summary
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.test import Test
 

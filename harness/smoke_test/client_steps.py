@@ -9,7 +9,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.client_error_counts import is_timeout_error
+from splitbrain.harness.run.client_error_summary import is_timeout_error
 from splitbrain.harness.run.coverage_checks import count_overlaps
 from splitbrain.harness.smoke_test.adapter_calls import find_blocking, short_repr
 from splitbrain.harness.smoke_test.client_close_check import use_and_close_client

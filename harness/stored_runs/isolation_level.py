@@ -6,7 +6,7 @@ from pathlib import Path
 
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.stored_runs.saved_run import read_results, read_test
-from splitbrain.harness.systems import SYSTEMS, emulate_transactions
+from splitbrain.harness.systems import SYSTEMS, transaction_client_helpers
 
 
 def read_isolation_level(directory: Path) -> str | None:
@@ -18,7 +18,7 @@ def read_isolation_level(directory: Path) -> str | None:
     for check in results.checks.values() if results else ():
         if check.isolation is not None:
             return check.isolation.level
-    if test.workload not in emulate_transactions.WORKLOADS or test.system not in SYSTEMS:
+    if test.workload not in transaction_client_helpers.WORKLOADS or test.system not in SYSTEMS:
         return None
     system = SYSTEMS[test.system]
     return system.isolation_with(system.parse_tuning(None if test.tuning == RANDOM_TUNING else test.tuning))

@@ -12,7 +12,7 @@ from typing import ClassVar, TypeVar
 from msgspec import Struct, field, json
 
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems import cas_objects, emulate_transactions
+from splitbrain.harness.systems import cas_objects, transaction_client_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 from splitbrain.harness.systems.decode_client_value import decode_stored
@@ -34,7 +34,7 @@ class Etcd(System):
         "cas-register",
         "register",
         *cas_objects.WORKLOADS,
-        *emulate_transactions.WORKLOADS,
+        *transaction_client_helpers.WORKLOADS,
     )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
@@ -110,7 +110,7 @@ class EtcdClient:
         unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
 
-    def transact(self, steps: emulate_transactions.Steps) -> emulate_transactions.Steps | bool:
+    def transact(self, steps: transaction_client_helpers.Steps) -> transaction_client_helpers.Steps | bool:
         """Read all keys atomically, then write unless a guarded key has changed.
 
         Written keys are always guarded, and keys that are only read if `guards_reads` is set. Return the steps with
@@ -120,7 +120,7 @@ class EtcdClient:
         reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]
         answers = self.post("kv/txn", _Transaction, success=reads).responses
         registers = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
-        completed, changed = emulate_transactions.apply_steps(
+        completed, changed = transaction_client_helpers.apply_steps(
             steps, {key: register.value for key, register in registers.items()}
         )
         if not changed:

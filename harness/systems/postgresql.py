@@ -16,7 +16,7 @@ from typing import ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems import cas_objects, emulate_transactions
+from splitbrain.harness.systems import cas_objects, transaction_client_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
 from splitbrain.harness.systems.decode_client_value import decode_stored
@@ -70,7 +70,7 @@ class PostgreSQL(System):
         "cas-register",
         "register",
         *cas_objects.WORKLOADS,
-        *emulate_transactions.WORKLOADS,
+        *transaction_client_helpers.WORKLOADS,
     )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
@@ -150,7 +150,7 @@ class PostgresClient:
         rows = self._writes.query(f"{statement} RETURNING version")
         return Versioned(new, int(rows[0][0])) if rows else False
 
-    def transact(self, steps: emulate_transactions.Steps) -> emulate_transactions.Steps | bool:
+    def transact(self, steps: transaction_client_helpers.Steps) -> transaction_client_helpers.Steps | bool:
         """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it.
 
         A transaction that only reads goes to the node for reads.
@@ -178,7 +178,7 @@ def _execute_step(session: Session, action: str, key: object, value: object) -> 
     """Carry out a step of a transaction, and return what it has read or written."""
     if action == "r":
         rows = session.query(f"SELECT value FROM registers WHERE key = {_sql_literal(key)}")
-        return emulate_transactions.decode_value(rows[0][0] if rows else None)
+        return transaction_client_helpers.decode_value(rows[0][0] if rows else None)
     comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
     insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {comma}{_sql_literal(value)})"
     session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")

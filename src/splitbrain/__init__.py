@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizability.info_operation_effects import unfinished as unfinished
+    from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
     from splitbrain.checkers.models import Model as Model
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.client import Indefinite as Indefinite
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
-    from splitbrain.harness.systems.custom_check import Check as Check
-    from splitbrain.harness.systems.custom_fault import Fault as Fault
+    from splitbrain.harness.systems.custom_check_base import Check as Check
+    from splitbrain.harness.systems.custom_fault_base import Fault as Fault
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
     from splitbrain.harness.testing.history_recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "checkers.budget": ("Budget",),
-    "checkers.linearizability.info_operation_effects": ("unfinished",),
+    "checkers.linearizability.explain_info_outcomes": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
@@ -75,8 +75,8 @@ _MODULES = {
     "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
-    "harness.systems.custom_check": ("Check",),
-    "harness.systems.custom_fault": ("Fault",),
+    "harness.systems.custom_check_base": ("Check",),
+    "harness.systems.custom_fault_base": ("Fault",),
     "harness.testing.assertions": ("assert_linearizable",),
     "harness.testing.history_recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),

@@ -13,7 +13,7 @@ from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdic
 from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError, Meter
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.info_operation_effects import unfinished
+from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished
 from splitbrain.checkers.linearizability.search.transition_table_cache import clear_cache
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep

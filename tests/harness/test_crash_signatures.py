@@ -7,10 +7,10 @@ import pytest
 from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.failure_signature import all_signatures, legacy_signature
+from splitbrain.harness.run.describe_liveness_failures import crash_violation
 from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.liveness_violations import crash_violation
-from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.testing.define_from_keywords import define_case
@@ -60,7 +60,7 @@ def recovery(system=Db, **ended):
     events = [
         Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in enumerate(["invoke", "ok"])
     ]
-    observations = Observations(unrecovered=problem, unserved=[])
+    observations = RunObservations(unrecovered=problem, unserved=[])
     return judge(define_case(seed=1, env="sim", nemesis="none"), observations, events, 0).checks["recovery"]
 
 

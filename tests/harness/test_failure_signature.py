@@ -18,14 +18,14 @@ from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.history_check import check_history
-from splitbrain.harness.run.liveness_violations import (
+from splitbrain.harness.run.describe_liveness_failures import (
     crash_violation,
     lasting_fault_violation,
     unhealthy_violation,
     unserved_violation,
 )
+from splitbrain.harness.run.exit_monitor import Exit
+from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.systems.base import Problem
 
 

@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.agent import control_socket
+from splitbrain.harness.agent import layer_daemon_rpc
 from splitbrain.harness.agent.disk_layer.backing_store import STORE_NAME, BackingStore
 from splitbrain.harness.agent.disk_layer.inodes import Attributes, Directory
 from splitbrain.harness.agent.disk_layer.mount import find_obstacle
@@ -101,7 +101,7 @@ class MountedLayer:
         self.path = Path(f"/proc/{process.pid}/root{covered}")
 
     def call(self, verb, **arguments):
-        return control_socket.call(self.socket, verb, **arguments)
+        return layer_daemon_rpc.call(self.socket, verb, **arguments)
 
     def set_faults(self, sync_delay_ms=0, sync_error=False, full=False):
         self.call("set_faults", sync_delay_ms=sync_delay_ms, sync_error=sync_error, full=full)

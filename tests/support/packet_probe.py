@@ -29,7 +29,7 @@ from typing import TypedDict
 from agent.iptables_rules import loss_rules, queue_rules
 from agent.nfqueue import PacketQueue
 from agent.nfqueue_socket import QueueSocket
-from agent.packet_scheduler import Traffic
+from agent.traffic_shaping_model import Traffic
 
 PORT = 7777
 CHAIN = "SB-wire"

@@ -96,7 +96,7 @@ def write_adapter(directory, body="pass", before=""):
     lines = [
         f"import sys; sys.path.insert(0, {__file__.rpartition('/')[0]!r})",
         "import quirky_system",
-        "from splitbrain.harness.systems.custom_check import Check",
+        "from splitbrain.harness.systems.custom_check_base import Check",
         before,
         f"class Adapter(quirky_system.Quirky):\n    {body}\n",
     ]

@@ -34,9 +34,9 @@ from splitbrain.harness.environments.docker.base_image import ensure_base_image,
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
-from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
+from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 from support.leftovers import engine_client
 from support.waiting import eventually, only_builder
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from msgspec import UNSET
 
-from splitbrain.checkers.formats.batches import MIN_BATCH_SIZE, PositionalEvent
+from splitbrain.checkers.formats.event_batches import MIN_BATCH_SIZE, PositionalEvent
 from splitbrain.checkers.formats.kernels.edn_to_json import (
     LETTER_A,
     LETTER_Z,

@@ -7,10 +7,14 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
-from splitbrain.checkers.linearizability.search.history_layout import BYTES_PER_KIND, MemoryBudgetError, require_memory
+from splitbrain.checkers.linearizability.search.frontier_search_state import (
+    BYTES_PER_KIND,
+    MemoryBudgetError,
+    require_memory,
+)
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
-from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
+from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorStates
 from splitbrain.checkers.models import Model
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ..launcher.notifications import Notification
 from .process_memory import read_memory
 from .shared_page import Generation
-from .skew import NS_PER_S
+from .skew_arithmetic import NS_PER_S
 from .stub_installer import STUB_ADDRESS
 from .stub_x86_64 import SYMBOLS
 from .timed_calls import TimedCall

@@ -11,7 +11,7 @@ import time
 from typing import NamedTuple, TypedDict
 
 from .. import libc
-from .skew import DRIFT_UNIT, NS_PER_S, Skew
+from .skew_arithmetic import DRIFT_UNIT, NS_PER_S, Skew
 from .stub_x86_64 import CODE, SYMBOLS
 
 PAGE_SIZE = 4096

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from .. import control_socket
+from .. import layer_daemon_rpc
 from .daemon import VERBS, Daemon
 
 
@@ -42,9 +42,9 @@ def _run_until_stopped(daemon: Daemon, loop: Callable[[], None]) -> None:
 def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
     # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
     verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
-    with control_socket.listen(socket_path) as server:
+    with layer_daemon_rpc.listen(socket_path) as server:
         while not daemon.is_stopped:
-            control_socket.answer(server, verbs)
+            layer_daemon_rpc.answer(server, verbs)
     socket_path.unlink(missing_ok=True)
 
 

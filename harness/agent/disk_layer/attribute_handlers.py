@@ -8,8 +8,8 @@ import stat
 import time
 
 from . import protocol
-from .connection import Request
-from .faults import Faults
+from .fault_state import Faults
+from .fuse_connection import Request
 from .inodes import Attributes, Inode, RefusedError
 from .node_ids import NodeIds
 from .volatile_disk import VolatileDisk

@@ -16,8 +16,8 @@ from random import Random
 
 from .. import mount_namespaces
 from . import corruption, power_loss
-from .connection import Connection
-from .faults import Faults
+from .fault_state import Faults
+from .fuse_connection import Connection
 from .handlers import build_handlers
 from .import_export import export_disk, load_disk
 from .inodes import format_path

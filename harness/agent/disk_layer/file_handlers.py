@@ -7,8 +7,8 @@ import os
 
 from . import protocol
 from .attribute_handlers import drop_privileges
-from .connection import Connection, Request
-from .faults import Faults
+from .fault_state import Faults
+from .fuse_connection import Connection, Request
 from .inodes import RefusedError
 from .name_handlers import NameHandlers
 from .node_ids import NodeIds

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from .attribute_handlers import AttributeHandlers
-from .connection import Connection, Handler
-from .faults import Faults
+from .fault_state import Faults
 from .file_handlers import FileHandlers
+from .fuse_connection import Connection, Handler
 from .name_handlers import NameHandlers
 from .node_ids import NodeIds
 from .protocol import Opcode

@@ -7,8 +7,8 @@ import itertools
 import stat
 
 from . import protocol
-from .connection import Request
-from .faults import Faults
+from .fault_state import Faults
+from .fuse_connection import Request
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink, inherit_group
 from .node_ids import NodeIds
 from .volatile_disk import MAX_NAME_SIZE, VolatileDisk

@@ -13,8 +13,8 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from .connection import Connection, Request
-from .faults import Faults
+from .fault_state import Faults
+from .fuse_connection import Connection, Request
 from .inodes import Inode
 from .node_ids import NodeIds
 from .volatile_disk import VolatileDisk

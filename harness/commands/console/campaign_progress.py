@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
 from splitbrain.harness import escape
-from splitbrain.harness.commands.console import terminal
+from splitbrain.harness.commands.console import output
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 
 _STATUS_INTERVAL_S = 10.0
@@ -21,7 +21,7 @@ class CampaignProgress:
     """A context manager that shows the progress; a `harness.campaign.runner.ProgressListener`."""
 
     def __init__(self, title: str, clock: Callable[[], float] = time.monotonic, console: Console | None = None) -> None:
-        self._console = console or terminal.console(stderr=True)
+        self._console = console or output.console(stderr=True)
         self._title = title
         self._clock = clock
         self._start_time = self._last_status_time = clock()

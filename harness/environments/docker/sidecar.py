@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.environments.docker import container_control
-from splitbrain.harness.environments.docker.container_commands import kill_commands
+from splitbrain.harness.environments.docker.exec_in_container import kill_commands
 from splitbrain.harness.environments.docker.run_resources import VOLUME, remove_container
 from splitbrain.harness.errors import UsageError
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.command_runner import CommandResult
 from splitbrain.harness.agent.layer_daemons import CLOCK, DISK, LAUNCHER
 from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
-from splitbrain.harness.environments import node_command_lines
+from splitbrain.harness.environments import adapter_start_commands
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
@@ -51,7 +51,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         return self._created[node]
 
     def _find_upgrade_obstacle(self) -> str | None:
-        if self._system.upgrade_image is None and not node_command_lines.defines_upgrade_command(self._system):
+        if self._system.upgrade_image is None and not adapter_start_commands.defines_upgrade_command(self._system):
             return f"{self._system.name} has no second version: set `upgrade_image`, or define `upgrade_command`"
         return None
 
@@ -137,7 +137,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self._create_role_containers(node)
         await self._stream_logs(node)
         await self.start(node)
-        return f"{self._image(node)} {node_command_lines.format_commands(self._read_commands(node))}"
+        return f"{self._image(node)} {adapter_start_commands.format_commands(self._read_commands(node))}"
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
         """Set the quota of each of the node's own containers, and make `observe` measure it."""

@@ -35,7 +35,7 @@ from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_t
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
-from splitbrain.harness.environments.docker.container_commands import MARK_VARIABLE, ContainerCommand, kill_commands
+from splitbrain.harness.environments.docker.exec_in_container import MARK_VARIABLE, ContainerCommand, kill_commands
 from splitbrain.harness.environments.docker.log_stream import LogStream
 from splitbrain.harness.errors import EnvironmentFailure
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Environment, Grudge, Node, NodeObservation, Pair
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.loop import Loop

@@ -7,7 +7,7 @@ from itertools import groupby
 
 import msgspec
 
-from splitbrain.harness.environments.sim.node_state import NodeState
+from splitbrain.harness.environments.sim.copy_raft_state import NodeState
 from splitbrain.harness.escape import short
 from splitbrain.raft_impl import types
 from splitbrain.raft_impl.codec import CONFIGURATION_MARK, decode_command, decode_configuration

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.membership_changes import member_node
 from splitbrain.harness.environments.sim import raft_text
+from splitbrain.harness.environments.sim.copy_raft_state import NodeState, copy_state
 from splitbrain.harness.environments.sim.disk import PowerFailedError
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
-from splitbrain.harness.environments.sim.node_state import NodeState, copy_state
 from splitbrain.harness.environments.sim.raft_server import ReplyCallback, SimServer, Task, discard_reply
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step, StepKind
 from splitbrain.raft_impl import types

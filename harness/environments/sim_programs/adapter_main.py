@@ -17,10 +17,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from splitbrain.harness.environments import framed_tcp, node_command_lines
+from splitbrain.harness.environments import adapter_start_commands, framed_tcp
 from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
 from splitbrain.harness.environments.base import Connection, Connections, Node
-from splitbrain.harness.environments.custom_fault_calls import FaultMethods
+from splitbrain.harness.environments.custom_fault_lifecycle import FaultMethods
 from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import UsageError
@@ -87,12 +87,16 @@ class AdapterSide(AsyncioRuntime, Connections):
     async def read_setup(self, node: Node) -> NodeSetup:
         arguments = self._get_arguments(node)
         files, variables = (dict(self.system.described(name, *arguments)) for name in ("files", "variables"))
-        return NodeSetup(files, variables, node_command_lines.read_setup_commands(self.system, *arguments))
+        return NodeSetup(files, variables, adapter_start_commands.read_setup_commands(self.system, *arguments))
 
-    async def read_commands(self, location: NodeLocation, is_upgraded: bool) -> tuple[node_command_lines.Commands, Any]:
+    async def read_commands(
+        self, location: NodeLocation, is_upgraded: bool
+    ) -> tuple[adapter_start_commands.Commands, Any]:
         """Return the commands of a node, which may have a new member, and their variables."""
         self._locations[location.name] = attach_runner(location, _run_command)
-        read = node_command_lines.read_upgraded_commands if is_upgraded else node_command_lines.read_start_commands
+        read = (
+            adapter_start_commands.read_upgraded_commands if is_upgraded else adapter_start_commands.read_start_commands
+        )
         arguments = self._get_arguments(location.name)
         return read(self.system, *arguments), dict(self.system.described("variables", *arguments))
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, Skew
+from splitbrain.harness.agent.clock_layer.skew_arithmetic import DRIFT_UNIT, Skew
 from splitbrain.harness.agent.measurement_types import ClockShift
 from splitbrain.harness.environments.fault_settings import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop

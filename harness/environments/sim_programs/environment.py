@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurement_types import Listener, PortUse, ProcessExit
-from splitbrain.harness.environments import node_command_lines
+from splitbrain.harness.environments import adapter_start_commands
 from splitbrain.harness.environments.asyncio_runtime import boot_id
 from splitbrain.harness.environments.base import (
     Capability,
@@ -29,10 +29,9 @@ from splitbrain.harness.environments.base import (
     OutputRange,
     Pair,
 )
-from splitbrain.harness.environments.custom_fault_calls import CustomFaultCalls
+from splitbrain.harness.environments.custom_fault_lifecycle import CustomFaultCalls
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.environments.program_output_file import PrintedLine, write_printed_lines
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.sim_programs import platform_support
@@ -40,13 +39,14 @@ from splitbrain.harness.environments.sim_programs.adapter_main import AdapterSet
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
 from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles
-from splitbrain.harness.environments.sim_programs.host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
 from splitbrain.harness.environments.sim_programs.library_versions import find_library_versions
 from splitbrain.harness.environments.sim_programs.node import ProgramNode
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
+from splitbrain.harness.environments.sim_programs.simulated_host import Host, Simulation
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
+from splitbrain.harness.environments.timestamped_output import PrintedLine, write_printed_lines
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
@@ -94,7 +94,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
         self.members = Members(self, system)
         self.custom_faults = CustomFaultCalls(self, partial(self._call_own, AdapterSide.call_fault))
-        if not node_command_lines.defines_upgrade_command(system):
+        if not adapter_start_commands.defines_upgrade_command(system):
             self.capabilities -= {Capability.UPGRADE}
 
     @classmethod
@@ -233,7 +233,7 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def start(self, node: Node) -> None:
         await self._start(self._nodes[node])
 
-    async def _start(self, node: ProgramNode) -> node_command_lines.Commands:
+    async def _start(self, node: ProgramNode) -> adapter_start_commands.Commands:
         commands, variables = await self._describe(AdapterSide.read_commands, node.location, node.is_upgraded)
         node.start(commands, variables)
         return commands
@@ -250,7 +250,7 @@ class ProgramEnvironment(SimulatedEnvironment):
             return None
         await self.stop(node)
         self._nodes[node].is_upgraded = True
-        return node_command_lines.format_commands(await self._start(self._nodes[node]))
+        return adapter_start_commands.format_commands(await self._start(self._nodes[node]))
 
     def roles(self) -> Collection[str]:
         return list(dict.fromkeys(role for node in self._nodes.values() for role in node.roles))

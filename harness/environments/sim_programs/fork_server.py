@@ -254,7 +254,7 @@ def _spawn(
 
 
 def create_environ_file(variables: Mapping[str, str]) -> int:
-    """Return the descriptor of a file with these variables; see `virtual_kernel.environ`."""
+    """Return the descriptor of a file with these variables; see `virtual_kernel.lazy_environ`."""
     descriptor = os.memfd_create("environ")
     os.write(descriptor, os.fsencode("".join(["\0", *(f"{name}={value}\0" for name, value in variables.items())])))
     return descriptor

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from splitbrain.harness.agent.measurement_types import MAX_LAST_LINES
-from splitbrain.harness.environments.program_output_file import MAX_LINE_LENGTH, PrintedLine, decode_line
+from splitbrain.harness.environments.timestamped_output import MAX_LINE_LENGTH, PrintedLine, decode_line
 
 _MAX_STEP_BYTES: Final = 1 << 20
 _MAX_LINES: Final = 100_000

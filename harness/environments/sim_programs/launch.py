@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim_programs.cpu_pinning import SharedCpu
 from splitbrain.harness.environments.sim_programs.fork_server import ForkServer, Interpreter, create_environ_file
-from splitbrain.harness.environments.sim_programs.preloads import find_preloads
+from splitbrain.harness.environments.sim_programs.fork_server_imports import find_preloads
 from splitbrain.harness.environments.sim_programs.process_channel import Channel
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand
 from splitbrain.harness.environments.sim_programs.server_pool import ServerLease, find_search_path

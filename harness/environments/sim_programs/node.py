@@ -13,15 +13,15 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurement_types import NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.node_process import decode_exit_status
+from splitbrain.harness.environments.adapter_start_commands import Commands
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
 from splitbrain.harness.environments.command_errors import describe_failure, describe_status
-from splitbrain.harness.environments.node_command_lines import Commands
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
-from splitbrain.harness.environments.sim_programs.host import Host
 from splitbrain.harness.environments.sim_programs.launch import Launch
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand, find_executable, parse_command
+from splitbrain.harness.environments.sim_programs.simulated_host import Host
 from splitbrain.harness.environments.sim_programs.simulated_process import Program
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short

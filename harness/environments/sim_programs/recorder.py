@@ -15,7 +15,7 @@ from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step, StepKind
 from splitbrain.harness.environments.sim_programs.payload_text import MAX_DECODED_BYTES, describe_payload
-from splitbrain.harness.environments.sim_programs.transport import Transport, _End, _Kind, _Segment
+from splitbrain.harness.environments.sim_programs.tcp_udp import Transport, _End, _Kind, _Segment
 
 _MAX_PRINTED_LINES: Final = 20
 """How many lines of one step are kept."""

@@ -13,9 +13,9 @@ from splitbrain.harness.environments.sim.recording import CLIENTS
 from splitbrain.harness.environments.sim_programs.disk import HostDisk
 from splitbrain.harness.environments.sim_programs.disk_mirror import DiskMirror, identify
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
-from splitbrain.harness.environments.sim_programs.host import Host
 from splitbrain.harness.environments.sim_programs.launch import Launch
 from splitbrain.harness.environments.sim_programs.process_channel import SUSPENDED
+from splitbrain.harness.environments.sim_programs.simulated_host import Host
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 
 _MAX_LATENESS_NS: Final = 100_000

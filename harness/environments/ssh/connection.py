@@ -2,7 +2,7 @@
 
 It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-See `authentication` for keys, and `install_and_clean` for what is installed on a machine.
+See `identities_and_host_keys` for keys, and `install_and_clean` for what is installed on a machine.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
-from splitbrain.harness.environments.ssh.authentication import SshAccess, new_client
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
+from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess, new_client
 from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 

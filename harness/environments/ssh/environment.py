@@ -24,9 +24,9 @@ from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_t
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.ssh import install_and_clean
-from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts_option import SshHost, validate_host
+from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_node_address
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.systems.base import System

@@ -19,7 +19,7 @@ from splitbrain.harness.errors import UsageError
 
 if TYPE_CHECKING:
     pass
-from splitbrain.harness.environments.ssh.authentication import SshAccess
+from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 
 _CONFIG = Path("~/.ssh/config")
 _SSH_PORT = 22

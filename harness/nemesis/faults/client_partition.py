@@ -9,7 +9,7 @@ from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 

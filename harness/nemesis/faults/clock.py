@@ -12,8 +12,8 @@ from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.evidence import build_node_evidence
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import factor, time_ms
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 

@@ -1,4 +1,4 @@
-"""Custom faults, which an adapter defines (`systems.custom_fault`).
+"""Custom faults, which an adapter defines (`systems.custom_fault_base`).
 
 The nemesis knows only their names. So a stored run can be read without the adapter, whose code is never run unasked.
 """
@@ -15,7 +15,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _ABANDONED_STOP_S = 10.0

@@ -10,9 +10,9 @@ from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.evidence import build_process_evidence
 from splitbrain.harness.nemesis.fault import OutageFault
-from splitbrain.harness.nemesis.faults.role_targeting import ROLE_PARAMETER, ProcessInjection, choose_role_nodes
+from splitbrain.harness.nemesis.faults.process_role_targeting import ROLE_PARAMETER, ProcessInjection, choose_role_nodes
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS
 
 

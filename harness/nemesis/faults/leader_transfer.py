@@ -9,7 +9,7 @@ from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import choose_nodes
 
 

@@ -16,7 +16,7 @@ from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 

@@ -9,8 +9,8 @@ from splitbrain.harness.environments.base import Capability, FaultActions
 from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import size_megabytes
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _MIN_ALLOCATED_FRACTION = 0.9

@@ -10,14 +10,14 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness.agent.measurement_types import QueueCounts
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence, with_unproved_nodes
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import rate_kbit, share, time_ms
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _KINDS: Mapping[str, Traffic] = {

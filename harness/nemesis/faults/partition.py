@@ -14,7 +14,7 @@ from splitbrain.harness.nemesis.evidence import describe_missing_filters, descri
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE
 
 

@@ -13,8 +13,8 @@ from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
 from splitbrain.harness.nemesis.parameter_units import share, time_ms
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
 
 _MIN_OBSERVED_FRACTION = 0.5

@@ -22,7 +22,7 @@ from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
 from splitbrain.harness.nemesis.faults.pause import Paused
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 
 
 class TriggerPolicy(msgspec.Struct, frozen=True):

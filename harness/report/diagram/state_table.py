@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 from splitbrain.harness.environments.sim import raft_text
-from splitbrain.harness.environments.sim.node_state import NodeState
+from splitbrain.harness.environments.sim.copy_raft_state import NodeState
 from splitbrain.harness.environments.sim.recording import NodeHistory
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.diagram.diagram_file import MAX_TEXT_LENGTH, Cell, StateTable
+from splitbrain.harness.report.diagram.stored_format import MAX_TEXT_LENGTH, Cell, StateTable
 
 _MAX_KEYS = 8
 _MAX_SESSIONS = 40

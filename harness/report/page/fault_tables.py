@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.report.html_helpers import Table
 from splitbrain.harness.report.page.chart_data_types import (
     FaultPeriod,

@@ -15,10 +15,10 @@ import msgspec
 
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.environments.program_output_file import read_printed_lines
+from splitbrain.harness.environments.timestamped_output import read_printed_lines
 from splitbrain.harness.report.page.chart_data_types import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
-from splitbrain.harness.run.cited_log_line import CitedLine, find_printed_s
+from splitbrain.harness.run.locate_log_match import CitedLine, find_printed_s
 from splitbrain.harness.run.status_log import StatusSample, find_log_offset
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files

@@ -10,10 +10,10 @@ import msgspec
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.report.diagram.diagram_file import read_diagram
+from splitbrain.harness.report.diagram.stored_format import read_diagram
 from splitbrain.harness.report.html_helpers import ORIGINAL_LINK, escape_html
 from splitbrain.harness.report.page.space_time import render_diagram
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY
+from splitbrain.harness.shrink.summary_record import SHRUNK, SUMMARY
 from splitbrain.harness.store import ARTEFACT, PAGE, RESULTS
 from splitbrain.harness.stored_runs.saved_run import read_json
 from splitbrain.harness.untrusted_files import BadRecord

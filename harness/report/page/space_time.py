@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
-from splitbrain.harness.report.diagram.diagram_file import Arrow, Cell, Diagram, Row, StateTable
+from splitbrain.harness.report.diagram.stored_format import Arrow, Cell, Diagram, Row, StateTable
 from splitbrain.harness.report.html_helpers import escape_html, render_section, render_table
 
 _LINE_PX = 18

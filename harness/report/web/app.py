@@ -32,6 +32,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import load_campaign_history
 from splitbrain.harness.report.html_helpers import ORIGINAL_LINK
+from splitbrain.harness.report.web.catalogue_cache import StoreIndex
 from splitbrain.harness.report.web.confined_file_access import (
     StorePath,
     list_directory,
@@ -43,7 +44,6 @@ from splitbrain.harness.report.web.confined_file_access import (
 from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
 from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
 from splitbrain.harness.report.web.render_in_subprocess import RunPageRenderer, is_live
-from splitbrain.harness.report.web.store_index import StoreIndex
 from splitbrain.harness.store import PAGE
 
 ALLOWED_HOSTS = ("127.0.0.1", "localhost")

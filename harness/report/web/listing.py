@@ -8,7 +8,7 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.store_index import StoreIndex
+from splitbrain.harness.report.web.catalogue_cache import StoreIndex
 from splitbrain.harness.stored_runs.parse_time import parse_time
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
 from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Filter

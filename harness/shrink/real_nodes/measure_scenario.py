@@ -12,7 +12,7 @@ from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
 from splitbrain.harness.shrink.real_nodes.search import Search
-from splitbrain.harness.shrink.summary import Measurement
+from splitbrain.harness.shrink.summary_record import Measurement
 from splitbrain.harness.test import Test
 
 MIN_TIME_LIMIT_S = 20.0

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, formats
 from splitbrain.checkers.formats import edn_fast_path, edn_parser, jepsen_edn, log_fast_path
-from splitbrain.checkers.formats.batches import flatten
-from splitbrain.checkers.formats.edn_transactions import LazyEdnTable
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.event_batches import flatten
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.history_txt import HistoryTxtParser
 from splitbrain.checkers.formats.jepsen_log import LogParser
 from splitbrain.checkers.formats.kernels import edn_values
+from splitbrain.checkers.formats.lazy_edn_table import LazyEdnTable
 from splitbrain.checkers.history.columnar import columns
 from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits

@@ -14,7 +14,7 @@ from splitbrain.checkers.budget import BudgetExceededError
 from splitbrain.checkers.formats import open_file
 from splitbrain.checkers.history import History
 from splitbrain.checkers.inference import return_value_ambiguity
-from splitbrain.checkers.inference.return_value_models import apply_meanings
+from splitbrain.checkers.inference.check_update_results import apply_meanings
 from support.check_command import run
 from support.tables import table
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 
-from splitbrain.harness.agent import control_socket
+from splitbrain.harness.agent import layer_daemon_rpc
 from splitbrain.harness.agent.layer_daemons import FaultLayers
 from splitbrain.harness.agent.pid_file_process import Process
 
@@ -18,7 +18,7 @@ def test_a_daemon_that_was_stuck_stays_a_problem_even_for_a_new_agent(tmp_path, 
         pid = Process(tmp_path / ".layers" / "launcher.pid").signal(signal.SIGSTOP)
         os.waitpid(pid, os.WUNTRACED)
         with monkeypatch.context() as patch:
-            patch.setattr(control_socket, "_TIMEOUT_S", 0.01)
+            patch.setattr(layer_daemon_rpc, "_TIMEOUT_S", 0.01)
             assert layers.find_problems() == ["the daemon of the launcher failed: timed out"]
         os.kill(pid, signal.SIGCONT)
         assert FaultLayers(tmp_path, tmp_path / "data").find_problems() == [

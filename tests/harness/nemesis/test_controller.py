@@ -20,8 +20,8 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped
-from splitbrain.harness.nemesis.injection_interface import Injection
-from splitbrain.harness.run.availability_from_history import is_down
+from splitbrain.harness.nemesis.resolved_fault_base import Injection
+from splitbrain.harness.run.is_cluster_answering import is_down
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
 from splitbrain.harness.systems.raft import Raft
 from support.synthetic_clusters import requested

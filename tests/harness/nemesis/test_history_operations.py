@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.nemesis.fault_result_rows import fault_rows
+from splitbrain.harness.nemesis.fault_impact_rows import fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import format_fault
 

@@ -8,7 +8,7 @@ from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.nemesis.history_operations import Begun, Ended
 from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
@@ -36,7 +36,7 @@ def tried(f, seconds, value=None, **outcome):
 def judged(steps, tuning=None, **observations):
     steps = sorted([*tried("read", [0]), *steps], key=lambda step: step["time"])
     events = [Event(index=index, **step) for index, step in enumerate(steps)]
-    return judge(define_case(seed=1, env="sim", tuning=tuning), Observations(unserved=[], **observations), events, 1)
+    return judge(define_case(seed=1, env="sim", tuning=tuning), RunObservations(unserved=[], **observations), events, 1)
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.exit_policy import ExitPolicy
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
-from splitbrain.harness.run.observations import Observations
 from splitbrain.harness.run.replay_artefact import first_signature
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.raft import Raft
@@ -33,7 +33,7 @@ def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 
     kinds = enumerate(["invoke", "ok"])
     events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
     exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
-    observations = Observations(unserved=[], exits=exits, exit_policy=policy)
+    observations = RunObservations(unserved=[], exits=exits, exit_policy=policy)
     return judge(define_case(seed=1, nemesis="none"), observations, events, 0)
 
 

@@ -16,9 +16,9 @@ from splitbrain.harness.define_test import node_names
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.report.run_text import render, verdict_line
+from splitbrain.harness.run.describe_liveness_failures import unhealthy_violation
 from splitbrain.harness.run.judge import count_operations, judge
-from splitbrain.harness.run.liveness_violations import unhealthy_violation
-from splitbrain.harness.run.observations import Observations
+from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test
@@ -58,7 +58,7 @@ UNSEEN = [
     (NEMESIS, "info", "start-kill", None, ASKED),
     (NEMESIS, "info", "start-kill", None, {**KILLED, "evidence": None}),
 ]
-SERVED = Observations(unserved=[])
+SERVED = RunObservations(unserved=[])
 
 
 def verdict(test, evidence, *steps):
@@ -117,7 +117,7 @@ def test_updates_of_different_objects_do_not_compete():
 
 @pytest.mark.parametrize("apart", [True, False])
 def test_a_method_that_blocks_is_named(apart):
-    observations = Observations(unserved=[], blocking=Blocking({"cas": 0.03}, apart))
+    observations = RunObservations(unserved=[], blocking=Blocking({"cas": 0.03}, apart))
     results = judge(a_test(), observations, events(*WRITE, *READ), 1)
     assert results.verdict == (Verdict.VALID if apart else Verdict.UNKNOWN)
     assert "`cas` for 30 ms" in results.checks["stats"].reason
@@ -126,7 +126,9 @@ def test_a_method_that_blocks_is_named(apart):
 @pytest.mark.parametrize("fault", [[], KILL, UNSEEN], ids=["no fault", "proved", "unproved"])
 def test_a_stale_read_is_invalid_whatever_else_happened(fault):
     assert verdict(a_test("kill"), SERVED, *WRITE, *fault, *STALE) == Verdict.INVALID
-    assert verdict(a_test("kill"), Observations(failure="the engine died"), *WRITE, *fault, *STALE) == Verdict.INVALID
+    assert (
+        verdict(a_test("kill"), RunObservations(failure="the engine died"), *WRITE, *fault, *STALE) == Verdict.INVALID
+    )
 
 
 @pytest.mark.parametrize(
@@ -195,7 +197,7 @@ def test_the_report_lists_every_fault_without_evidence():
 
 
 def test_a_run_in_which_every_fault_was_skipped_is_inconclusive():
-    observations = Observations(unserved=[], skipped={"memory": "sim lacks memory here"})
+    observations = RunObservations(unserved=[], skipped={"memory": "sim lacks memory here"})
     assert verdict(a_test("memory"), observations, *WRITE, *READ) == Verdict.UNKNOWN
 
 
@@ -203,7 +205,7 @@ def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     kinds = [f"disk:{kind}" for kind in FAULTS["disk"].choices["kind"]]
     skipped = dict.fromkeys(["memory", *kinds, "packets:rate"], "sim lacks memory here")
     results = judge(
-        a_test("kill", "memory", "disk"), Observations(unserved=[], skipped=skipped), events(*WRITE, *KILL), 1
+        a_test("kill", "memory", "disk"), RunObservations(unserved=[], skipped=skipped), events(*WRITE, *KILL), 1
     )
     assert results.verdict == Verdict.VALID
     assert results.skipped == skipped
@@ -214,7 +216,7 @@ def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
 
 @pytest.mark.parametrize(
     ("observations", "words"),
-    [(Observations(failure="the engine died"), "the engine died"), (Observations(), "before its final phase")],
+    [(RunObservations(failure="the engine died"), "the engine died"), (RunObservations(), "before its final phase")],
 )
 def test_an_aborted_run_is_unknown(observations, words):
     results = judge(a_test(), observations, events(*WRITE, *READ), None)
@@ -223,13 +225,13 @@ def test_an_aborted_run_is_unknown(observations, words):
 
 
 def test_the_reason_of_an_aborted_run_is_what_aborted_it():
-    results = judge(a_test(), Observations(failure="the engine died"), events(), None)
+    results = judge(a_test(), RunObservations(failure="the engine died"), events(), None)
     assert results.verdict == Verdict.UNKNOWN
     assert "the engine died" in results.reason
 
 
 @pytest.mark.parametrize(
-    "observations", [Observations(unserved=[7]), Observations(unrecovered="2 nodes lead: n1, n2", unserved=[])]
+    "observations", [RunObservations(unserved=[7]), RunObservations(unrecovered="2 nodes lead: n1, n2", unserved=[])]
 )
 def test_a_cluster_that_does_not_recover_violates_liveness(observations):
     results = judge(a_test(), observations, events(*WRITE, *READ), 1)
@@ -238,7 +240,7 @@ def test_a_cluster_that_does_not_recover_violates_liveness(observations):
 
 
 def test_a_violation_of_safety_comes_before_one_of_liveness():
-    results = judge(a_test(), Observations(unserved=[7]), events(*WRITE, *STALE), 1)
+    results = judge(a_test(), RunObservations(unserved=[7]), events(*WRITE, *STALE), 1)
     assert verdict_line(results).startswith("invalid: not linearizable. ")
 
 
@@ -315,7 +317,7 @@ def test_a_kind_that_came_with_all_may_fall_into_an_outage(named, expected):
 
 
 def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
-    results = judge(a_test("kill"), Observations(unserved=[1]), events(*KILL, *WRITE), 1)
+    results = judge(a_test("kill"), RunObservations(unserved=[1]), events(*KILL, *WRITE), 1)
     assert results.verdict == Verdict.UNKNOWN
     assert "never served" in results.reason
 
@@ -325,11 +327,11 @@ def test_reads_that_fail_are_a_standstill_only_if_they_began_to_with_a_fault(bef
     failed = [(1, "invoke", "read", 1, None), (1, "fail", "read", 1, None)] * 10
     steps = [*failed, *KILL] if before else [*KILL, *failed]
     expected = Verdict.UNKNOWN if before else Verdict.INVALID
-    assert verdict(a_test("kill"), Observations(unserved=[1]), *WRITE, *steps) == expected
+    assert verdict(a_test("kill"), RunObservations(unserved=[1]), *WRITE, *steps) == expected
 
 
 def test_a_violation_stays_one_although_somebody_else_has_killed_a_node():
-    observations = Observations(unserved=[1], interference="n1 was ended by SIGKILL")
+    observations = RunObservations(unserved=[1], interference="n1 was ended by SIGKILL")
     assert verdict(a_test(), observations, *WRITE, *READ) == Verdict.UNKNOWN
     assert verdict(a_test(), observations, *WRITE, *STALE) == Verdict.INVALID
 
@@ -409,7 +411,7 @@ def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
     stop = [(NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, None)]
     recorded = events(*WRITE, *KILL, *stop)
     recorded[-1] = structs.replace(recorded[-1], error="the engine is gone")
-    results = judge(a_test("kill"), Observations(unrecovered="no answer from n1", unserved=[1]), recorded, 1)
+    results = judge(a_test("kill"), RunObservations(unrecovered="no answer from n1", unserved=[1]), recorded, 1)
     assert results.verdict == Verdict.UNKNOWN
     assert "kill was not healed: the engine is gone" in results.reason
 

@@ -10,7 +10,7 @@ from splitbrain.checkers import formats
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.define_test import node_names
 from splitbrain.harness.environments.base import ConnectFailed
 from splitbrain.harness.environments.sim.environment import SimEnvironment

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign.find import list_campaigns
+from splitbrain.harness.campaign.find_campaign import list_campaigns
 from splitbrain.harness.cli import call
 from splitbrain.harness.define_test import define, with_schedule
 from splitbrain.harness.environments import reexec_in_namespace

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from . import harness_channel as channel
 from . import scheduler
-from .patching import replace_functions, replace_method
+from .monkeypatch_helpers import replace_functions, replace_method
 
 _TICK_NS: Final = 1000
 """Each reading advances the clock, since programs use readings as unique timestamps and divide by differences."""

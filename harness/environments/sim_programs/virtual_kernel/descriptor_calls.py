@@ -12,9 +12,9 @@ from select import POLLIN
 from typing import Any, Final
 
 from . import harness_channel as channel
-from . import polling, socket_state
-from .patching import replace_functions
-from .socket_state import descriptors
+from . import polling, socket_endpoints
+from .monkeypatch_helpers import replace_functions
+from .socket_endpoints import descriptors
 from .sockets import Socket
 
 _FIONREAD: Final = 0x541B
@@ -67,7 +67,7 @@ def _send_file(out_fd: int, in_fd: int, offset: int | None, count: int) -> Any:
 
 def _duplicate(descriptor: int) -> Any:
     target = descriptors.get(descriptor)
-    return _real["dup"](descriptor) if target is None else socket_state.open_descriptor(target)
+    return _real["dup"](descriptor) if target is None else socket_endpoints.open_descriptor(target)
 
 
 def _duplicate_to(fd: int, fd2: int, inheritable: bool = True) -> Any:
@@ -89,12 +89,12 @@ def _set_blocking(descriptor: int, is_blocking: bool) -> None:
 
 def _control_file(file: Any, command: int, argument: Any = 0) -> Any:
     target = descriptors.get(polling.to_descriptor(file))
-    if isinstance(target, socket_state.Endpoint) and command == fcntl.F_GETFL:
+    if isinstance(target, socket_endpoints.Endpoint) and command == fcntl.F_GETFL:
         return os.O_RDWR | (os.O_NONBLOCK if target.is_nonblocking else 0)
-    if isinstance(target, socket_state.Endpoint) and command == fcntl.F_SETFL:
+    if isinstance(target, socket_endpoints.Endpoint) and command == fcntl.F_SETFL:
         target.is_nonblocking = bool(argument & os.O_NONBLOCK)
         return 0
-    return socket_state.real_fcntl(file, command, argument)
+    return socket_endpoints.real_fcntl(file, command, argument)
 
 
 def _control_device(file: Any, request: int, argument: Any = 0, may_mutate: bool = True) -> Any:
@@ -115,7 +115,7 @@ def install() -> None:
         "write": _write,
         "eventfd_read": _read_eventfd,
         "sendfile": _send_file,
-        "close": socket_state.close_descriptor,
+        "close": socket_endpoints.close_descriptor,
         "dup": _duplicate,
         "dup2": _duplicate_to,
         "get_blocking": _is_blocking,

@@ -21,9 +21,9 @@ from . import (
     clocks,
     confinement,
     descriptor_calls,
-    environ,
-    files,
+    deterministic_file_calls,
     host_names,
+    lazy_environ,
     polling,
     preloaded_modules,
     processes,
@@ -31,7 +31,7 @@ from . import (
     run_main_module,
     scheduler,
     signals,
-    socket_state,
+    socket_endpoints,
     sockets,
     threads,
     vdso,
@@ -83,13 +83,24 @@ def _confine(descriptor_socket: Any, filter_program: bytes, vdso_offsets: dict[s
 def _install_kernel(greenlet_directory: str) -> ModuleType:
     """Replace the lowest modules, run `site`, and import the modules that most programs need. Return greenlet."""
     sys.modules.pop("threading", None)  # some versions of ctypes import it, and it would use the real kernel
-    for module in (threads, sockets, host_names, polling, descriptor_calls, clocks, signals, processes, files, environ):
+    for module in (
+        threads,
+        sockets,
+        host_names,
+        polling,
+        descriptor_calls,
+        clocks,
+        signals,
+        processes,
+        deterministic_file_calls,
+        lazy_environ,
+    ):
         module.install()
     import_module("site").main()
     sys.path.append(greenlet_directory)  # in case this interpreter has none of its own
     greenlet = import_module("greenlet")
     sys.path.pop()
-    import_module(f"{__package__}.stdlib_patches").install()
+    import_module(f"{__package__}.misc_stdlib_patches").install()
     for name in _COMMON_MODULES:
         import_module(name)
     preloaded_modules.install()
@@ -139,9 +150,9 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
         processes.execute_for_real(settings["executable"], settings["arguments"], dict(os.environ))
     seed = settings["seed"]
     processes.start(settings["pid"], seed)
-    files.start(settings["directories"])
+    deterministic_file_calls.start(settings["directories"])
     host_names.start(settings["host"], settings["addresses"])
-    socket_state.start(settings["addresses"][settings["host"]], seed, settings["has_harness_socket"])
+    socket_endpoints.start(settings["addresses"][settings["host"]], seed, settings["has_harness_socket"])
     vars(sys.modules["tempfile"])["tempdir"] = None
     vars(sys.modules["platform"])["_uname_cache"] = None
     channel.send(None)

@@ -9,7 +9,7 @@ from typing import Any
 
 from . import harness_channel as channel
 from .protocol import ANY_HOST
-from .socket_state import LOOPBACK, Address
+from .socket_endpoints import LOOPBACK, Address
 
 _own_name = "localhost"
 _addresses = {"localhost": LOOPBACK, "": ANY_HOST, "<broadcast>": "255.255.255.255"}

@@ -16,8 +16,8 @@ from select import POLLERR, POLLHUP, POLLIN, POLLNVAL, POLLOUT, POLLPRI
 from typing import Any, Final, Self
 
 from . import harness_channel as channel
-from . import scheduler, socket_state
-from .socket_state import build_error, descriptors
+from . import scheduler, socket_endpoints
+from .socket_endpoints import build_error, descriptors
 
 _ALWAYS_REPORTED: Final = POLLERR | POLLHUP | POLLNVAL
 _DEFAULT_MASK: Final = POLLIN | POLLPRI | POLLOUT
@@ -71,7 +71,7 @@ def wait_until_ready(get_masks: Callable[[], Mapping[int, int]], timeout_s: floa
         if not masks.keys() <= descriptors.keys():
             _real_waits[thread] = masks
         try:
-            scheduler.wait_in(socket_state.pollers, deadline_ns)
+            scheduler.wait_in(socket_endpoints.pollers, deadline_ns)
         finally:
             _real_waits.pop(thread, None)
     return ready
@@ -114,7 +114,7 @@ class Epoll:
         """The events that each armed descriptor waits for."""
         self._targets: dict[int, object] = {}
         """What each registered descriptor referred to when it was registered; None for a real one."""
-        self._descriptor = socket_state.open_descriptor(self)
+        self._descriptor = socket_endpoints.open_descriptor(self)
 
     def poll_events(self) -> int:
         return POLLIN if _find_ready(self._get_masks()) else 0
@@ -133,7 +133,7 @@ class Epoll:
 
     def close(self) -> None:
         if not self.closed:
-            socket_state.close_descriptor(self._descriptor)
+            socket_endpoints.close_descriptor(self._descriptor)
             self.release()
 
     def __enter__(self) -> Self:
@@ -189,7 +189,7 @@ class Epoll:
         if mask & select.EPOLLET:
             channel.refuse("it uses edge-triggered epoll")
         self._masks[descriptor], self._targets[descriptor] = mask, descriptors.get(descriptor)
-        for thread in socket_state.pollers:
+        for thread in socket_endpoints.pollers:
             scheduler.wake(thread)
 
 

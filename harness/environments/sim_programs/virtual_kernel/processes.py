@@ -14,8 +14,8 @@ from typing import Final, NoReturn
 
 from . import harness_channel as channel
 from . import signals
-from .patching import refuse_functions, replace_functions
-from .socket_state import build_error
+from .monkeypatch_helpers import refuse_functions, replace_functions
+from .socket_endpoints import build_error
 
 _CPU_COUNT: Final = 4
 """Thread pools are sized by it, so it must not depend on the machine."""

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from . import harness_channel as channel
 from . import scheduler
-from .patching import refuse_functions, replace_functions
+from .monkeypatch_helpers import refuse_functions, replace_functions
 
 _IGNORED_BY_DEFAULT: Final = (_signal.SIGCHLD, _signal.SIGCONT, _signal.SIGURG, _signal.SIGWINCH)
 _FATAL: Final = (_signal.SIGKILL, _signal.SIGSTOP)

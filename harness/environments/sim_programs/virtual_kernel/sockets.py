@@ -13,8 +13,8 @@ from select import POLLERR, POLLHUP, POLLIN, POLLOUT
 from typing import Any, Final, TypeVar
 
 from . import harness_channel as channel
-from . import host_names, scheduler, socket_state
-from .socket_state import BROKEN, CONNECTED, CONNECTING, LISTENING, NEW, Address, Endpoint, build_error
+from . import host_names, scheduler, socket_endpoints
+from .socket_endpoints import BROKEN, CONNECTED, CONNECTING, LISTENING, NEW, Address, Endpoint, build_error
 
 _MAX_DATAGRAM_BYTES: Final = 65_507
 _BUFFER_BYTES: Final = 212_992
@@ -37,7 +37,7 @@ def _keep_open(method: Callable[..., _T]) -> Callable[..., _T]:
         try:
             return method(socket, *arguments)
         finally:
-            socket_state.drop_reference(endpoint)
+            socket_endpoints.drop_reference(endpoint)
 
     return call
 
@@ -63,12 +63,12 @@ class Socket:
                 raise build_error(errno.EAFNOSUPPORT)
             if family not in (AF_INET, AF_UNIX) or type & ~_TYPE_FLAGS not in (SOCK_STREAM, SOCK_DGRAM):
                 channel.refuse("it opens a socket for a protocol other than TCP and UDP")
-            fileno = socket_state.open_descriptor(Endpoint(family, type & ~_TYPE_FLAGS))
-        elif not isinstance(socket_state.descriptors.get(fileno), Endpoint):
+            fileno = socket_endpoints.open_descriptor(Endpoint(family, type & ~_TYPE_FLAGS))
+        elif not isinstance(socket_endpoints.descriptors.get(fileno), Endpoint):
             os.fstat(fileno)  # raises unless the descriptor is open
             raise build_error(errno.ENOTSOCK)
         self._descriptor: int = fileno
-        self._endpoint: Endpoint = socket_state.descriptors[fileno]
+        self._endpoint: Endpoint = socket_endpoints.descriptors[fileno]
         self._protocol = max(0, int(proto))
         self._timeout_s = 0.0 if type != -1 and type & _socket.SOCK_NONBLOCK else default_timeout_s
         self._endpoint.is_nonblocking |= self._timeout_s is not None
@@ -125,10 +125,10 @@ class Socket:
 
     def close(self) -> None:
         if self._descriptor >= 0:
-            socket_state.close_descriptor(Socket.detach(self))
+            socket_endpoints.close_descriptor(Socket.detach(self))
 
     def __del__(self) -> None:
-        if self._descriptor >= 0 and socket_state.descriptors.get(self._descriptor) is self._endpoint:
+        if self._descriptor >= 0 and socket_endpoints.descriptors.get(self._descriptor) is self._endpoint:
             Socket.close(self)
 
     def settimeout(self, seconds: float | None) -> None:
@@ -203,7 +203,7 @@ class Socket:
         if self._require_open().state != LISTENING or self._wait_for(POLLIN).state != LISTENING:
             raise build_error(errno.EINVAL if self._endpoint.kind == SOCK_STREAM else errno.EOPNOTSUPP)
         connection = self._endpoint.queue.popleft()
-        return socket_state.open_descriptor(connection), connection.remote
+        return socket_endpoints.open_descriptor(connection), connection.remote
 
     @_keep_open
     def connect(self, address: object) -> None:
@@ -372,7 +372,7 @@ def _create_pair(family: int = AF_UNIX, kind: int = SOCK_STREAM, protocol: int =
     if family != AF_UNIX:
         raise build_error(errno.EOPNOTSUPP)
     first, second = Socket(family, kind), Socket(family, kind)
-    socket_state.join(first._endpoint, second._endpoint)
+    socket_endpoints.join(first._endpoint, second._endpoint)
     return first, second
 
 
@@ -381,7 +381,7 @@ def install() -> None:
         socket=Socket,
         SocketType=Socket,
         socketpair=_create_pair,
-        close=socket_state.close_descriptor,
+        close=socket_endpoints.close_descriptor,
         has_ipv6=False,
         getdefaulttimeout=lambda: default_timeout_s,
         setdefaulttimeout=_set_default_timeout,

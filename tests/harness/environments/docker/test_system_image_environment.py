@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.agent.measurement_types import ClockShift, CpuQuota, QueueCounts
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, NodeObservation
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment

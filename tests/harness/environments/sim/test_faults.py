@@ -12,7 +12,7 @@ import msgspec
 import pytest
 from msgspec.structs import asdict
 
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed, DiskSetting
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.systems.client import Definite, Indefinite

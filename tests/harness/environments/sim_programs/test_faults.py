@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.agent.measurement_types import ClockShift
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.errors import UsageError
 from support import ROOT

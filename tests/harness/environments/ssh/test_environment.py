@@ -17,10 +17,10 @@ import pytest
 from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.ssh import environment as ssh
-from splitbrain.harness.environments.ssh.authentication import SshAccess
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.environments.ssh.hosts_option import parse_ssh_hosts
+from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.heal import heal
 from splitbrain.harness.systems.base import System

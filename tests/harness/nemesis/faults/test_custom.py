@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from splitbrain import Check, Fault, FaultWindow, System
 from splitbrain.harness.define_test import define, with_schedule
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.environments.custom_fault_calls import _convert_to_json
+from splitbrain.harness.environments.custom_fault_lifecycle import _convert_to_json
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis

@@ -24,7 +24,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.history_operations import is_proved, unproved_nodes
-from splitbrain.harness.nemesis.injection_interface import Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Observations
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,

@@ -11,7 +11,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import fields
 
-from splitbrain.harness.agent.packet_scheduler import Traffic
+from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError

@@ -14,8 +14,8 @@ import pytest
 from splitbrain import System
 from splitbrain.harness.agent.local_addresses import Addresses
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.environments.ip_address_owners import AddressBook
 from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.environments.node_address_book import AddressBook
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault

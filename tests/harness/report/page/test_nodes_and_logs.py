@@ -12,9 +12,9 @@ import pytest
 from playwright.sync_api import Browser
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
+from splitbrain.harness.report.page.build_report import build_report
 from splitbrain.harness.report.page.chart_data_types import Leadership, Outage, Period
-from splitbrain.harness.report.page.collect import build_report
 from splitbrain.harness.run.check_result import Check, Failure, failed_check
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
 from splitbrain.harness.run.violation_records import DescribedViolation

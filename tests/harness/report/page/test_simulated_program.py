@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from splitbrain.harness.environments.base import ClockSetting
-from splitbrain.harness.environments.program_output_file import PrintedLine, read_printed_lines, write_printed_lines
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.environments.sim_programs.clock import HostClock
-from splitbrain.harness.report.diagram.build import build_diagram
-from splitbrain.harness.report.page.collect import build_report
+from splitbrain.harness.environments.timestamped_output import PrintedLine, read_printed_lines, write_printed_lines
+from splitbrain.harness.report.diagram.build_by_replay import build_diagram
+from splitbrain.harness.report.page.build_report import build_report
 from splitbrain.harness.run.failure_timeline import shorten, timeline
 from splitbrain.harness.stored_runs.saved_run import load_results
 from splitbrain.harness.testing.define_from_keywords import define_case

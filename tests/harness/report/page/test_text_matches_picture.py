@@ -17,7 +17,7 @@ from splitbrain.checkers.linearizability.counterexample.violation_to_record impo
 from splitbrain.checkers.models import ILLEGAL
 from splitbrain.checkers.violation import Step, Violation
 from splitbrain.harness.report.html_helpers import escape_html
-from splitbrain.harness.report.page.verdict_section import render_counterexample
+from splitbrain.harness.report.page.failure_evidence import render_counterexample
 from support.fuzz import made
 
 

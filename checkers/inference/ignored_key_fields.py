@@ -6,7 +6,7 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.field_mapping import QUERIES
+from splitbrain.checkers.formats.fields_to_events import QUERIES
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_values, one_line
 from splitbrain.checkers.history.hashable_values import Boolean

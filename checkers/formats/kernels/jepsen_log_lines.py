@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from splitbrain.checkers.formats.batches import PositionalEvent
+from splitbrain.checkers.formats.event_batches import PositionalEvent
 from splitbrain.checkers.formats.kernels.edn_to_json import JsonWriter, read_operation_value
 from splitbrain.checkers.formats.kernels.edn_values import (
     COLON,

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.campaign.directory import Definition, create_directory
 from splitbrain.harness.campaign.expand_plan import expand_cells, expand_seeds
-from splitbrain.harness.campaign.find import (
+from splitbrain.harness.campaign.find_campaign import (
     find_campaign,
     find_campaign_for_gate,
     find_campaign_to_resume,

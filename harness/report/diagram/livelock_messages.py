@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Step
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.diagram.diagram_file import Repetition
+from splitbrain.harness.report.diagram.stored_format import Repetition
 
 _MAX_GROUPS = 40
 _MAX_EXAMPLES = 3

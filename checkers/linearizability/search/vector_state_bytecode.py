@@ -13,7 +13,7 @@ from splitbrain.checkers.kernels.c_types import Words, filled
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
-from splitbrain.checkers.linearizability.search.vector_set_memory import VectorPool
+from splitbrain.checkers.linearizability.search.vector_set_allocation import VectorPool
 from splitbrain.checkers.models import Model, ModelError, State
 
 if TYPE_CHECKING:

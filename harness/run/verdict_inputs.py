@@ -1,4 +1,4 @@
-"""What the runner observed during a run, apart from its history."""
+"""What the runner observed during a run, apart from its history. `judge` derives the verdict from both."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.systems.client import Blocking
 
 
-class Observations(msgspec.Struct):
+class RunObservations(msgspec.Struct):
     """The observations of a run that are not in its history.
 
     - `failure`: the error that aborted the run.

@@ -1,6 +1,7 @@
 """The base class of the faults that an adapter defines, which users know as `splitbrain.Fault`.
 
-`nemesis.faults.custom` schedules them like built-in faults, and `environments.custom_fault_calls` calls their methods.
+`nemesis.faults.custom` schedules them like built-in faults, and `environments.custom_fault_lifecycle` calls their
+methods.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.custom_check import Check, accepts_arguments, format_default_name
+from splitbrain.harness.systems.custom_check_base import Check, accepts_arguments, format_default_name
 
 if TYPE_CHECKING:
     from splitbrain.harness.environments.node_location import NodeLocation

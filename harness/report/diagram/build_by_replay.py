@@ -19,11 +19,11 @@ from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.report.diagram.diagram_file import MAX_TEXT_LENGTH, Diagram, Row
-from splitbrain.harness.report.diagram.program_steps import choose_steps
-from splitbrain.harness.report.diagram.repetitions import find_repetitions
-from splitbrain.harness.report.diagram.rows import Marker, build_rows
+from splitbrain.harness.report.diagram.choose_program_steps import choose_steps
+from splitbrain.harness.report.diagram.fold_into_rows import Marker, build_rows
+from splitbrain.harness.report.diagram.livelock_messages import find_repetitions
 from splitbrain.harness.report.diagram.state_table import compare_states
+from splitbrain.harness.report.diagram.stored_format import MAX_TEXT_LENGTH, Diagram, Row
 from splitbrain.harness.run import failure_timeline
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.violation_records import LivenessViolation

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 from . import harness_channel as channel
 from .clocks import peek_wall_ns
-from .patching import replace_method
+from .monkeypatch_helpers import replace_method
 from .threads import QuietRLock
 
 _READING_METHODS: Final = ("read", "read1", "readinto", "readinto1", "readline", "peek")

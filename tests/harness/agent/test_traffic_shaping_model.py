@@ -11,7 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.packet_scheduler import BACKLOG_MS, REORDER_DELAY_MS, PacketSchedule, Scheduler, Traffic
+from splitbrain.harness.agent.traffic_shaping_model import (
+    BACKLOG_MS,
+    REORDER_DELAY_MS,
+    PacketSchedule,
+    Scheduler,
+    Traffic,
+)
 from support.sweeps import sweep
 
 MS = 1_000_000

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from support.sweeps import sweep
 
 DEADLINE_S = 60.0

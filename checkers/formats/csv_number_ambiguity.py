@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Mapping
 
-from splitbrain.checkers.formats.field_mapping import FieldMapper
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 
 UNUSUAL_NUMBER = r"\.\d*0\b|\d[eE][-+\d]|-0\b"  # in a list: one that is not in its shortest form
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.kernels.c_types import WORD_BYTES
+from splitbrain.checkers.linearizability.search.allocate_arrays import allocate_arrays, enlarge_arrays
 from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import advance_key, load_history, search_keys
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,
@@ -15,10 +16,9 @@ from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout im
     count_words,
 )
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
-from splitbrain.checkers.linearizability.search.search_memory import allocate_arrays, enlarge_arrays
 from splitbrain.checkers.linearizability.search.state_strings import StringStates
-from splitbrain.checkers.linearizability.search.state_vectors import VectorStates
 from splitbrain.checkers.linearizability.search.transition_table import StateTable
+from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorStates
 
 States = StateTable | StringStates | VectorStates
 INITIAL_CAPACITY, MIN_CAPACITY = 256, 4

@@ -17,9 +17,9 @@ from typing import Any, Final, Self
 from . import harness_channel as channel
 from . import scheduler
 from .clocks import peek_wall_ns
-from .patching import replace_functions
+from .monkeypatch_helpers import replace_functions
 from .polling import to_descriptor
-from .socket_state import build_error
+from .socket_endpoints import build_error
 
 _DAY_NS: Final = 86_400 * 10**9
 _REAL_TIMES_NS: Final = range(time.time_ns() - _DAY_NS, time.time_ns() + 365 * _DAY_NS)

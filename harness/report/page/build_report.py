@@ -25,7 +25,7 @@ from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.nemesis.fault_result_rows import FaultRow, fault_rows
+from splitbrain.harness.nemesis.fault_impact_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.report.fault_evidence_text import describe_evidence
@@ -39,6 +39,14 @@ from splitbrain.harness.report.page.chart_data_types import (
     Period,
 )
 from splitbrain.harness.report.page.document import PageText, render_run_page
+from splitbrain.harness.report.page.failure_evidence import (
+    render_additional_violation,
+    render_counterexample,
+    render_failed_check,
+    render_liveness_failure,
+    render_timeline,
+    render_tolerated_exits,
+)
 from splitbrain.harness.report.page.fault_tables import build_tables
 from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
 from splitbrain.harness.report.page.operation_columns import encode_columns, sample_indexes
@@ -55,17 +63,9 @@ from splitbrain.harness.report.page.recheck_history import (
 from splitbrain.harness.report.page.series import compute_series
 from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
 from splitbrain.harness.report.page.time_scale import TimeScale
-from splitbrain.harness.report.page.verdict_section import (
-    render_additional_violation,
-    render_counterexample,
-    render_failed_check,
-    render_liveness_failure,
-    render_timeline,
-    render_tolerated_exits,
-)
 from splitbrain.harness.report.run_text import meaning
-from splitbrain.harness.run.cited_log_line import find_cited_line
 from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
+from splitbrain.harness.run.locate_log_match import find_cited_line
 from splitbrain.harness.run.status_log import StatusSample, read_samples
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level

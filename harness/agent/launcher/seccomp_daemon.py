@@ -15,7 +15,7 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-from .. import control_socket, mount_namespaces
+from .. import layer_daemon_rpc, mount_namespaces
 from ..clock_layer.syscall_handlers import ClockLayer
 from . import launch_aarch64, launch_x86_64
 from .notifications import Listener, Notification, run_in_thread
@@ -60,19 +60,19 @@ class Daemon:
         """Create the files, and serve until the agent asks to stop."""
         directory = self._options.directory
         _write_executable(directory / EXECUTABLE)
-        verbs: control_socket.Verbs = {
+        verbs: layer_daemon_rpc.Verbs = {
             "set_clock": lambda **setting: self._require_clock().page.set_clock(**setting),
             "read_clock": lambda: self._require_clock().page.read_evidence(),
             "problems": self._problems.copy,
             "stop": self._stop,
         }
         with (
-            control_socket.listen(directory / LAUNCH_SOCKET, 0o666 if self._options.any_user else 0o600) as launches,
-            control_socket.listen(directory / CONTROL_SOCKET) as control,
+            layer_daemon_rpc.listen(directory / LAUNCH_SOCKET, 0o666 if self._options.any_user else 0o600) as launches,
+            layer_daemon_rpc.listen(directory / CONTROL_SOCKET) as control,
         ):
             run_in_thread(self._accept_launches, launches.dup())
             while not self._is_stopped:
-                control_socket.answer(control, verbs)
+                layer_daemon_rpc.answer(control, verbs)
 
     def _stop(self) -> None:
         self._is_stopped = True
@@ -142,7 +142,7 @@ class Daemon:
         """
         if self._options.disk_socket is not None:
             try:
-                control_socket.call(self._options.disk_socket, "sync_all")
+                layer_daemon_rpc.call(self._options.disk_socket, "sync_all")
             except OSError as error:
                 self._report(f"a sync may not have reached the disk layer: {error}")
 
@@ -150,7 +150,7 @@ class Daemon:
         """Tell the disk layer of a sync or syncfs, which FUSE does not pass on. The machine's disks are left alone."""
         assert self._options.disk_socket is not None
         try:
-            control_socket.call(self._options.disk_socket, "sync_all")
+            layer_daemon_rpc.call(self._options.disk_socket, "sync_all")
         except OSError as error:
             if notification.is_waiting():  # nothing was promised to a process that has been killed
                 self._report(f"a sync did not reach the disk layer: {error}")

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import msgspec
 
 from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.terminal import Terminal
+from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell
 from splitbrain.harness.store import replace_file

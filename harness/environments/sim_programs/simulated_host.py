@@ -10,7 +10,6 @@ from random import Random
 from typing import Final, NamedTuple
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.program_output_file import PrintedLine
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim_programs.clock import HostClock
@@ -20,7 +19,8 @@ from splitbrain.harness.environments.sim_programs.file_access_audit import Opene
 from splitbrain.harness.environments.sim_programs.host_output import HostOutput
 from splitbrain.harness.environments.sim_programs.launch import Launcher
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
-from splitbrain.harness.environments.sim_programs.transport import Transport
+from splitbrain.harness.environments.sim_programs.tcp_udp import Transport
+from splitbrain.harness.environments.timestamped_output import PrintedLine
 
 _SLOW_PERIOD_NS: Final = 100_000_000
 _FIRST_PID: Final = 100

@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Step
 from splitbrain.harness.escape import short
-from splitbrain.harness.report.diagram.diagram_file import MAX_ROWS, MAX_TEXT_LENGTH, Arrow, ArrowKind, Row
+from splitbrain.harness.report.diagram.stored_format import MAX_ROWS, MAX_TEXT_LENGTH, Arrow, ArrowKind, Row
 
 _MAX_EQUAL_MESSAGES = 2
 """How many equal messages without an effect are drawn between two faults."""

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.environments.program_output_file import decode_line, read_printed_lines
+from splitbrain.harness.environments.timestamped_output import decode_line, read_printed_lines
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.stored_runs.saved_run import SavedResults
 from splitbrain.harness.untrusted_files import BadRecord, node_files

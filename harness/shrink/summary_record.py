@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.nemesis.fault_result_rows import Second
+from splitbrain.harness.nemesis.fault_impact_rows import Second
 from splitbrain.harness.run.failure_timeline import TimelineEntry
 
 SUMMARY = "shrink.json"

@@ -11,7 +11,7 @@ from splitbrain.harness.environments.base import FaultActions, Node, NodeObserva
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
-from splitbrain.harness.nemesis.injection_interface import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.nemesis.targets import choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
