@@ -1,7 +1,4 @@
-"""Exceptions that end a command without a verdict, and how to recognise that a process ran out of memory.
-
-The entry point turns each exception into one line and an exit code.
-"""
+"""Exceptions that end a command without a verdict. The entry point turns each into one line and an exit code."""
 
 import sys
 
@@ -40,16 +37,3 @@ def missing_package(error: ImportError) -> str | None:
     package = (error.name or "").partition(".")[0]
     extra = _EXTRAS.get(package)
     return extra and f"the Python package {package} is missing: install splitbrain with its extra [{extra}]"
-
-
-OUT_OF_MEMORY = "out of memory"
-
-_OUT_OF_MEMORY_MESSAGES = (
-    *("MemoryError", "Cannot allocate memory", "cannot allocate", "bad_alloc"),
-    *("failed to map segment", "LLVM ERROR: out of memory"),
-)
-
-
-def is_out_of_memory(text: str) -> bool:
-    """Return whether a traceback, or the end of a process's output, shows that it ran out of memory."""
-    return any(message in text for message in _OUT_OF_MEMORY_MESSAGES)

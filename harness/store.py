@@ -43,7 +43,7 @@ NODE_FILES = "node-files.json"
 """The list of the files that real nodes left in their directories; see `run.node_file_listing`."""
 
 STATUS_LOG = "status.jsonl"
-"""How each real node was doing over time; see `run.status_log`."""
+"""How each real node was doing over time; see `run.node_status_samples`."""
 
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.timestamped_output`."""

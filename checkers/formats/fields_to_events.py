@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.calls_and_returns import CallMatcher, translate_kind
 from splitbrain.checkers.formats.field_paths import FieldPaths
 from splitbrain.checkers.formats.independent_keys import is_transaction
+from splitbrain.checkers.formats.match_returns_to_calls import CallMatcher, translate_kind
 from splitbrain.checkers.history.columnar.events import TYPES
 from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
 from splitbrain.checkers.history.hashable_values import Word

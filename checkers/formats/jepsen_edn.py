@@ -10,9 +10,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats import edn_parser
-from splitbrain.checkers.formats.calls_and_returns import translate_kind
 from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.independent_keys import is_transaction
+from splitbrain.checkers.formats.match_returns_to_calls import translate_kind
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import Word, freeze
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, EventType, HistoryError, Process

@@ -14,7 +14,9 @@ Definition = TypeVar("Definition", bound=Callable[..., Any])
 PACKAGE = "splitbrain.compiled"
 CHECKERS = "splitbrain.checkers."
 SOURCES = {
-    "columns": tuple(f"history.columnar.{module}" for module in ("column_kernels", "event_kernels", "string_buffer")),
+    "columns": tuple(
+        f"history.columnar.{module}" for module in ("column_kernels", "encode_and_pair_kernels", "string_buffer")
+    ),
     "edn": tuple(
         f"formats.kernels.{module}" for module in ("edn_values", "edn_to_json", "operation_maps", "jepsen_log_lines")
     ),

@@ -1,4 +1,4 @@
-"""The commands that `node.run` has started on a node, each under its own `command_runner`.
+"""The commands that `node.run` has started on a node, each under its own `exec_supervisor`.
 
 Their state is in files, so that a new agent can take over. They are outside the node's process tree, so faults do not
 signal them.
@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from .command_runner import CommandResult
+from .exec_supervisor import CommandResult
 from .node_process import supervisor_variables
 from .pid_file_process import Process, ProcessError
 
@@ -43,7 +43,7 @@ class NodeCommands:
             return
         request = {"command": command, "variables": {**os.environ, **variables}, "stdin": stdin, "timeout_s": timeout_s}
         child = subprocess.Popen(
-            [sys.executable, "-P", "-m", f"{__package__}.command_runner", self._root / name / _RESULT_FILE],
+            [sys.executable, "-P", "-m", f"{__package__}.exec_supervisor", self._root / name / _RESULT_FILE],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

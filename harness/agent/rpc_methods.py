@@ -19,8 +19,8 @@ from typing import Any
 
 from . import disk_space, layer_daemons, libfaketime_probe, mount_namespaces
 from .background_faults import PERIOD_S, resident_kilobytes
-from .command_runner import CommandResult
 from .exec_commands import NodeCommands
+from .exec_supervisor import CommandResult
 from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe

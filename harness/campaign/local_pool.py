@@ -18,7 +18,8 @@ import msgspec
 from splitbrain.harness import exit_codes
 from splitbrain.harness.campaign.forked_processes import ChildProcesses, RunProcess
 from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST, ProcessExit, record_exit
-from splitbrain.harness.errors import HEAL_HINT, OUT_OF_MEMORY, Interrupted, is_out_of_memory
+from splitbrain.harness.errors import HEAL_HINT, Interrupted
+from splitbrain.harness.out_of_memory import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment

@@ -10,7 +10,7 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.check_outcome import Check
 from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.store import DEFINITION
 from splitbrain.harness.stored_runs.saved_run import read_results

@@ -21,7 +21,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import asdict, replace
 
-from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.exec_supervisor import CommandResult
 from splitbrain.harness.agent.libfaketime_probe import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.local_addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.measurement_types import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample

@@ -17,7 +17,7 @@ from typing import ClassVar, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.exec_supervisor import CommandResult
 from splitbrain.harness.agent.layer_daemons import remove_leftovers
 from splitbrain.harness.agent.mount_namespaces import unmount
 from splitbrain.harness.environments import private_tmp_and_mounts, reexec_in_namespace, user_namespace

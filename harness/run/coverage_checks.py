@@ -14,7 +14,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.nemesis.history_operations import describe_missed_processes, unproved_nodes
-from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.check_outcome import Check
 from splitbrain.harness.run.client_error_summary import describe_last_error
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.test import Test

@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.crash_signatures import format_crash_rule
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
 from splitbrain.harness.run.describe_liveness_failures import crash_violation
 from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.exit_policy import ExitPolicy

@@ -19,7 +19,7 @@ from splitbrain.checkers.violation import Violation
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Identity, plain_words
 from splitbrain.harness.legacy_failure_signatures import without_details
-from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation_records import DescribedViolation
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test

@@ -15,7 +15,7 @@ from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow, fault_rows
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
-from splitbrain.harness.run.check_result import Check
+from splitbrain.harness.run.check_outcome import Check
 from splitbrain.harness.run.client_error_summary import ErrorShare, error_shares, find_last_error, is_timeout_error
 from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows

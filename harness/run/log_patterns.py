@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
 from splitbrain.harness.run.violation_records import DescribedViolation
 
 _MAX_LINE_BYTES = 1 << 20

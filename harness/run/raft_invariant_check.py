@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node, Origin
-from splitbrain.harness.run.check_result import Check, Failure, crashed_check, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation_records import broken_invariants
 
 

@@ -11,7 +11,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
 from splitbrain.harness.run.client_error_summary import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.run.cluster_stalls import find_first_stall
 from splitbrain.harness.run.describe_liveness_failures import (

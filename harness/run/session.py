@@ -40,7 +40,7 @@ from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
-from splitbrain.harness.run import external_interference, is_cluster_answering, status_log
+from splitbrain.harness.run import external_interference, is_cluster_answering, node_status_samples
 from splitbrain.harness.run.client_worker import Worker
 from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
 from splitbrain.harness.run.exit_monitor import ExitMonitor
@@ -54,8 +54,8 @@ from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.client import Client, is_answer
-from splitbrain.harness.systems.custom_check_base import list_checks
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
+from splitbrain.harness.systems.load_custom_checks import list_checks
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
@@ -152,7 +152,7 @@ class Session:
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
         if not self.environment.is_simulated:
-            status_log.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
+            node_status_samples.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.environment.now_ns()

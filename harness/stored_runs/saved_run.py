@@ -19,9 +19,9 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
+from splitbrain.harness.out_of_memory import OUT_OF_MEMORY
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Outcome

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import pytest
 
-from splitbrain.harness.agent.command_runner import MAX_OUTPUT_BYTES
+from splitbrain.harness.agent.exec_supervisor import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError

@@ -17,7 +17,7 @@ from splitbrain.checkers.violation import Violation
 from splitbrain.harness.agent.measurement_types import ProcessExit
 from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
 from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
-from splitbrain.harness.run.check_result import Check, Failure, failed_check
+from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
 from splitbrain.harness.run.describe_liveness_failures import (
     crash_violation,
     lasting_fault_violation,

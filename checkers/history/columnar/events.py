@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible
-from splitbrain.checkers.history.columnar import event_kernels as k
+from splitbrain.checkers.history.columnar import encode_and_pair_kernels as k
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_CODE, OK, TYPE, TYPE_BITS, UNSET_CODE
 from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.display import UPDATES

@@ -33,7 +33,7 @@ from splitbrain.checkers.history.columnar.codes import (
     UNSET_CODE,
 )
 from splitbrain.checkers.history.columnar.columns import LazyOperations
-from splitbrain.checkers.history.columnar.event_kernels import combine_codes
+from splitbrain.checkers.history.columnar.encode_and_pair_kernels import combine_codes
 from splitbrain.checkers.history.columnar.events import NO_VERSION, Recording
 from splitbrain.checkers.history.operation import MISSING, Key, Operation, Status
 

@@ -11,7 +11,7 @@ from types import NoneType
 from msgspec import UNSET
 
 from splitbrain.checkers.history.columnar.codes import INTEGER, INTERNED, KIND, KIND_BITS, MAX_INLINE_INTEGER, PAIR
-from splitbrain.checkers.history.columnar.event_kernels import encode_values
+from splitbrain.checkers.history.columnar.encode_and_pair_kernels import encode_values
 from splitbrain.checkers.history.file_limits import (
     DEFAULT_LIMITS,
     MAX_SAFE_DEPTH,

@@ -12,7 +12,7 @@ import struct
 import time
 from typing import NamedTuple
 
-from ..launcher.notifications import Notification
+from ..launcher.seccomp_notifications import Notification
 from .process_memory import read_memory
 from .shared_page import Generation
 from .skew_arithmetic import NS_PER_S

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from ..launcher.notifications import Notification
+from ..launcher.seccomp_notifications import Notification
 from .process_memory import read_memory
 from .shared_page import MAP_FIXED, MMAP, PAGE_SIZE, link_stub
 from .stub_x86_64 import SYMBOLS

@@ -7,8 +7,8 @@ import errno
 import struct
 from collections.abc import Callable
 
-from ..launcher.notifications import Notification, run_in_thread
 from ..launcher.seccomp_filter import Abi, Action, Rule, SystemCall, argument_equals, called_from
+from ..launcher.seccomp_notifications import Notification, run_in_thread
 from .deadlines import read_deadline, repeat_with_true_deadline
 from .process_memory import write_memory
 from .shared_page import PAGE_SIZE, REALTIME, SharedPage

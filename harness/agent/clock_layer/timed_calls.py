@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ..launcher.notifications import Notification
 from ..launcher.seccomp_filter import Abi, Action, Condition, Rule, SystemCall, argument_equals, argument_is_null
+from ..launcher.seccomp_notifications import Notification
 from .shared_page import MONOTONIC, REALTIME
 from .tracee import ERESTARTNOHAND, ERESTARTNOINTR, ERESTARTSYS
 

@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 from enum import Enum, auto
 
 from .. import libc
-from ..launcher.notifications import Notification
+from ..launcher.seccomp_notifications import Notification
 
 # The kernel's internal errors for an interrupted call. It is restarted, unless a signal handler runs. Then it fails
 # with EINTR: if the handler lacks SA_RESTART, never, or always.

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from .backing_store import BackingStore
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink
-from .journal import Journal, NameChange
+from .metadata_journal import Journal, NameChange
 from .volatile_file import MAX_FILE_SIZE, File
 
 MAX_NAME_SIZE = 255

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.agent.command_runner import NOT_STARTED, BoundedOutput, CommandResult
+from splitbrain.harness.agent.exec_supervisor import NOT_STARTED, BoundedOutput, CommandResult
 from splitbrain.harness.environments.docker.exec_channel import STDOUT, ExecChannel
 from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
 from splitbrain.harness.environments.docker.run_resources import remove_container

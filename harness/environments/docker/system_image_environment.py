@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.exec_supervisor import CommandResult
 from splitbrain.harness.agent.layer_daemons import CLOCK, DISK, LAUNCHER
 from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 from splitbrain.harness.environments import adapter_start_commands

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.command_runner import CommandResult
+from splitbrain.harness.agent.exec_supervisor import CommandResult
 from splitbrain.harness.agent.log_reader import find_matches
 from splitbrain.harness.agent.measurement_types import (
     MAX_LAST_LINES,
@@ -33,7 +33,7 @@ from splitbrain.harness.agent.measurement_types import (
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
-from splitbrain.harness.environments.docker import container_control
+from splitbrain.harness.environments.docker import container_control, container_logs
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.exec_in_container import MARK_VARIABLE, ContainerCommand, kill_commands
 from splitbrain.harness.environments.docker.log_stream import LogStream
@@ -214,7 +214,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return next(iter(await self._read_last_lines(node, self._log_containers(node), 1)), None)
 
     async def _read_last_lines(self, node: Node, containers: Sequence[str], count: int) -> Sequence[str]:
-        read = partial(container_control.last_log_lines, names=containers, count=count)
+        read = partial(container_logs.last_log_lines, names=containers, count=count)
         return await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
 
     async def sample_process(self, node: Node) -> ProcessSample:
@@ -224,7 +224,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def _count_printed_bytes(self, node: Node) -> int:
         """Read the whole log, because the streams lag behind and may miss a short life of a container."""
-        count = partial(container_control.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
+        count = partial(container_logs.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
         return await self._engine.call(f"read the log of {node}", count, ENGINE_DEADLINE_S)
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
@@ -247,7 +247,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         if name == _LOG_FILE:
             names, patterns = self._log_containers(node), self._system.fatal_log_patterns
             save = partial(
-                container_control.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
+                container_logs.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
             )
             await self._engine.call(f"read the log of {node}", save, ENGINE_DEADLINE_S)
         else:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent import libc
 from splitbrain.harness.agent.clock_layer.vdso import find_functions
-from splitbrain.harness.agent.launcher.notifications import Listener
+from splitbrain.harness.agent.launcher.seccomp_notifications import Listener
 from splitbrain.harness.environments.sim_programs import system_calls
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 from splitbrain.harness.environments.sim_programs.platform_support import describe_unsupported_python

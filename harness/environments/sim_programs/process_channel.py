@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent.clock_layer.process_memory import write_memory
-from splitbrain.harness.agent.launcher.notifications import Listener, Notification
+from splitbrain.harness.agent.launcher.seccomp_notifications import Listener, Notification
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, Stack, parse_traceback
 from splitbrain.harness.environments.sim_programs.process_watchdog import CHECK_PERIOD_S, Watchdog
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler

@@ -16,7 +16,7 @@ from splitbrain.harness.environments.sim_programs.clock import HostClock
 from splitbrain.harness.environments.sim_programs.disk import HostDisk
 from splitbrain.harness.environments.sim_programs.disk_mirror import FileId, identify
 from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles
-from splitbrain.harness.environments.sim_programs.host_output import HostOutput
+from splitbrain.harness.environments.sim_programs.follow_node_log import HostOutput
 from splitbrain.harness.environments.sim_programs.launch import Launcher
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.sim_programs.tcp_udp import Transport

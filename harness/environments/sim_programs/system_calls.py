@@ -14,7 +14,6 @@ from random import Random
 from typing import Final, Protocol
 
 from splitbrain.harness.agent.clock_layer.process_memory import read_memory, write_memory
-from splitbrain.harness.agent.launcher.notifications import Notification
 from splitbrain.harness.agent.launcher.seccomp_filter import (
     Abi,
     Action,
@@ -23,6 +22,7 @@ from splitbrain.harness.agent.launcher.seccomp_filter import (
     argument_equals,
     compile_filter,
 )
+from splitbrain.harness.agent.launcher.seccomp_notifications import Notification
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import FIRST_VIRTUAL_FD
 

@@ -66,7 +66,7 @@ from splitbrain.harness.report.page.time_scale import TimeScale
 from splitbrain.harness.report.run_text import meaning
 from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
 from splitbrain.harness.run.locate_log_match import find_cited_line
-from splitbrain.harness.run.status_log import StatusSample, read_samples
+from splitbrain.harness.run.node_status_samples import StatusSample, read_samples
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
 from splitbrain.harness.stored_runs.job_and_row_files import load_row

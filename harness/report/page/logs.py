@@ -19,7 +19,7 @@ from splitbrain.harness.environments.timestamped_output import read_printed_line
 from splitbrain.harness.report.page.chart_data_types import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
 from splitbrain.harness.run.locate_log_match import CitedLine, find_printed_s
-from splitbrain.harness.run.status_log import StatusSample, find_log_offset
+from splitbrain.harness.run.node_status_samples import StatusSample, find_log_offset
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files
 

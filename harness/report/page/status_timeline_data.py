@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import TypeVar
 
 from splitbrain.harness.report.page.chart_data_types import ClockErrorPeriod, Leadership, NodeTimeline, Outage, Period
-from splitbrain.harness.run.status_log import StatusSample
+from splitbrain.harness.run.node_status_samples import StatusSample
 
 T = TypeVar("T")
 

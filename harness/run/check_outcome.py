@@ -9,8 +9,8 @@ import msgspec
 
 from splitbrain.checkers.isolation_result import Isolation
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.failure_signature import Identity
+from splitbrain.harness.out_of_memory import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.run.violation_records import AnyViolation, DescribedViolation, LivenessViolation
 
 

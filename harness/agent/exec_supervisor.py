@@ -1,6 +1,6 @@
 """Run one command of `node.run` in a separate process, so that the agent stays free for other requests.
 
-    python3 -m splitbrain.harness.agent.command_runner RESULT_FILE <REQUEST
+    python3 -m splitbrain.harness.agent.exec_supervisor RESULT_FILE <REQUEST
 
 The runner enforces the timeout itself, because the agent may be replaced meanwhile. It writes the result as soon as the
 command exits. Like `node_supervisor`, it is a child subreaper and stays until its last descendant has exited, so that
