@@ -6,7 +6,7 @@ verifies all of them. The larger engines are imported on first use, so that a sm
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,10 +27,6 @@ from splitbrain.checkers.linearizability.register import zones
 from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
 from splitbrain.checkers.models.queues_and_stack import QUEUES
-
-if TYPE_CHECKING:
-    pass
-
 
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200

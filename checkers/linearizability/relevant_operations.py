@@ -2,7 +2,6 @@
 
 from array import array
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import (
@@ -13,9 +12,6 @@ from splitbrain.checkers.linearizability import completion_order as completion_o
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.queues_and_stack import QUEUES
 from splitbrain.checkers.models.validating_wrapper import is_built_in
-
-if TYPE_CHECKING:
-    pass
 
 
 def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, TypeGuard
+from typing import Final, TypeGuard
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.custom_check_base import Check, accepts_arguments
 from splitbrain.harness.systems.timeouts import require_seconds
-
-if TYPE_CHECKING:
-    pass
-
 
 BUILT_IN_CHECKS: Final = ("linearizable", "invariants", "recovery", "exits", "log-patterns", "nemesis", "stats")
 """The rows of `results.json` whose names a custom check cannot have."""

@@ -10,16 +10,12 @@ import socket
 import subprocess
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.errors import UsageError
-
-if TYPE_CHECKING:
-    pass
 from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
+from splitbrain.harness.errors import UsageError
 
 _CONFIG = Path("~/.ssh/config")
 _SSH_PORT = 22
