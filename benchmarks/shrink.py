@@ -56,8 +56,9 @@ def verified(shrunk: Row, store: Path) -> Row:
     del given["env"]
 
     def fails(**changes: object) -> bool:
-        violation = simulate(**{**given, **changes}).results.checks[signature["checker"]].violation
-        return violation is not None and violation.rule == signature["rule"]
+        check = simulate(**{**given, **changes}).results.checks[signature["checker"]]
+        violations = [check.violation, *(other.violation for other in check.others)]
+        return any(violation is not None and violation.rule == signature["rule"] for violation in violations)
 
     return {
         "repeats": splitbrain(store, "replay", shrunk["artefact"])["digest"]["equal"] and fails(),
