@@ -91,7 +91,7 @@ class _CallWriter(pickle.Pickler):
 def _prepare_launch(host: Host, system: System) -> Launch:
     """Return how to start the process, with the harness's working directory and search path."""
     launcher, search_path = host.simulation.launcher, [os.path.abspath(place) for place in sys.path]
-    arguments = ["-c", f"import {adapter_main.__name__} as side; side.main()", *search_path]
+    arguments = ["-c", f"from {adapter_main.__name__} import main; main()", *search_path]
     # The harness may have been imported from a directory that a new interpreter would not search.
     variables = {"PYTHONPATH": ":".join([str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")])}
     interpreter, _ = launcher.describe_interpreter(PythonCommand(sys.executable, (), arguments, variables))
