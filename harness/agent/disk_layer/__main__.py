@@ -39,6 +39,16 @@ def _run_until_stopped(daemon: Daemon, loop: Callable[[], None]) -> None:
             raise
 
 
+def _fail_on_sigterm() -> None:
+    """Wait for SIGTERM, which all threads must have blocked, and raise, so that `prepare_to_crash` runs.
+
+    A signal handler would be unreliable. Python runs it in the main thread, which does not wake up from `accept` if the
+    signal arrives just before that call or is delivered to another thread.
+    """
+    signal.sigwait({signal.SIGTERM})
+    raise RuntimeError("received SIGTERM")
+
+
 def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
     # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
     verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
@@ -58,8 +68,8 @@ def main() -> None:
         daemon = Daemon(data)
     except OSError as error:
         sys.exit(f"the disk layer cannot cover {data}: {error}")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that `prepare_to_crash` runs
-    for loop in daemon.list_loops():
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # the threads inherit this
+    for loop in (*daemon.list_loops(), _fail_on_sigterm):
         threading.Thread(target=_run_or_crash, args=(daemon, partial(_run_until_stopped, daemon, loop))).start()
     _run_or_crash(daemon, partial(_serve_agent, daemon, socket_path))
     os._exit(0)  # the other threads never end

@@ -341,6 +341,15 @@ def test_sigterm_ends_the_daemon(covered):
         assert layer.process.wait(TIMEOUT_S) == 1
 
 
+def test_sigterm_ends_the_daemon_even_if_it_does_not_interrupt_the_main_thread(covered):
+    with mount_layer(covered) as layer:
+        layer.call("counts")
+        threads = {int(name) for name in os.listdir(f"/proc/{layer.process.pid}/task")} - {layer.process.pid}
+        os.kill(min(threads), signal.SIGTERM)  # addressed to the process, but Linux offers it to this thread first
+        assert layer.process.wait(TIMEOUT_S) == 1
+        assert "SIGTERM" in layer.process.stderr.read()
+
+
 def test_a_directory_that_cannot_be_covered_is_reported(tmp_path):
     command = [*DAEMON, tmp_path / "missing", tmp_path / "socket"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
