@@ -437,7 +437,7 @@ class Agent:
         is_paused = self._is_paused(self._node, ())
         return ProcessSample(node is not None, is_paused, count_printed_bytes(self._directory / _LOG_FILE))
 
-    def unattended(self) -> tuple[Listener, ...]:
+    def find_orphaned_listeners(self) -> tuple[Listener, ...]:
         """Return the processes that still listen on the node's port after the node's main process has exited.
 
         Every call also records the current listeners in `NodeProcess.listener_pids`.
@@ -462,7 +462,7 @@ class Agent:
         If the main process has exited while its daemons keep logging, prefer the last line that mentions an error.
         """
         lines = read_last_lines(self._directory / _LOG_FILE)
-        errors = [line for line in lines if "error" in line.lower()] if self.unattended() else []
+        errors = [line for line in lines if "error" in line.lower()] if self.find_orphaned_listeners() else []
         return next(reversed(errors or lines), None)
 
     def _measure_consumed_megabytes(self, pid: int) -> float:

@@ -603,7 +603,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     # -- files
 
     async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
-        return msgspec.convert(await self._call_agent(node, "unattended"), tuple[Listener, ...])
+        return msgspec.convert(await self._call_agent(node, "find_orphaned_listeners"), tuple[Listener, ...])
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         return msgspec.convert(await self._call_agent(node, "endings"), list[ProcessExit])

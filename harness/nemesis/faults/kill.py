@@ -32,7 +32,7 @@ class Killed(ProcessInjection, frozen=True):
 
     def lost(self, observed: Observations) -> str | None:
         alive = [node for node in self.nodes if self.narrow(observed).now.nodes[node].pid is not None]
-        return f"started again by somebody else: {', '.join(alive)}" if alive else None
+        return f"restarted from outside the harness: {', '.join(alive)}" if alive else None
 
     def undo_evidence(self, observed: Observations) -> Evidence:
         return {"started": {node: self.narrow(observed).now.nodes[node].pid for node in self.nodes}}
