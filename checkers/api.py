@@ -71,17 +71,19 @@ def check(
 ) -> Result:
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
-    Keys are checked separately if the model allows it, the smallest first. The check stops at the first violation
-    unless `all_keys`. The budget applies to the whole check. A `meter` that is already running replaces `budget` and
-    `clock`, so that the time spent reading the history counts as well. Events are ordered as by `History.of_events`.
+    Keys are checked separately if the model allows it, starting with the key that has the fewest operations. The check
+    stops at the first violation unless `all_keys` is true. The budget applies to the whole check. A `meter` tracks how
+    much of a budget has been used. If you pass one, it replaces `budget` and `clock`, so that earlier work, such as
+    reading the history, counts as well. Events are ordered as by `History.of_events`.
 
     Transactions of `list-append` and `rw-register` are checked against an `isolation` level, by default
     strict-serializable. With the `consistency` "eventual" instead of "linearizable", only the final reads of a set or
     a counter are checked; that is the default if the history has a `broadcast`. The models `bank`, `total-queue` and
     `log` are checked for weaker properties, which the result names.
 
-    Whether a reply of the wrong type is corrupt depends on the other replies. To check a part of a history, pass the
-    `survey` of the whole.
+    A reply of the wrong type, such as a string from a counter, may be corrupt data or a mistake in the recording. The
+    checker decides by comparing it with the other replies. A `survey` records the types of the values in a history.
+    When you check only a part of a history, pass the survey of the whole history.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """

@@ -29,7 +29,10 @@ class BudgetExceededError(Exception):
 
 
 class Budget(msgspec.Struct, frozen=True, kw_only=True):
-    """The limits of one check; None means unlimited. `steps` counts applications of the model, and `bytes` memory."""
+    """The limits of one check; None means unlimited.
+
+    `steps` limits how many times an operation is applied to a state of the model, and `bytes` limits memory.
+    """
 
     seconds: float | None = None
     steps: int | None = None

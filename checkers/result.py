@@ -39,14 +39,16 @@ class Result:
 
     - `reason` explains the verdict in one sentence, and `why` explains the choice of `engine`.
     - A valid result has a `witness`: a linearization that was replayed against the model. An invalid result has a
-      `violation`. An unknown result has a `question` if a reply has a type that the model cannot return, or if the
-      order of a drain could not be confirmed.
+      `violation`. If the result is unknown because the history is ambiguous, `question` says why. Either a reply has a
+      type that the model cannot return, or a `drain` (which empties a queue) overlaps other operations and the order of
+      its dequeues could not be confirmed.
     - `relevant` holds the operations that the model considered.
     - `keys` holds the result of each key if keys were checked separately. A key with both a corrupt reply and another
       violation has two results.
 
     Transactional histories have an `anomaly` instead of a `violation`, with details in `isolation`. Their witness is
-    the commit order, and `schedule` has n where operation n takes its snapshot and ~n where it commits.
+    the commit order. `schedule` lists the snapshots and commits in order: an entry `n` means that operation n takes its
+    snapshot, and `~n` (that is, `-n - 1`) means that it commits.
     """
 
     verdict: Verdict

@@ -39,8 +39,9 @@ class Violation:
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
     - `span` is the time span of the whole run.
     - `anomaly` is the kind of violation, if known.
-    - `label` is the anomaly that `sentence` names at its end, if any. It may be an engine's provisional guess.
-    - `source` lets a caller search for further violations.
+    - `label` is the kind of violation that the end of `sentence` names, if any, such as a stale read. It may be only
+      the checking algorithm's first guess.
+    - `source` holds the history and the model that were checked, so that a caller can search for further violations.
     """
 
     key: Key
@@ -74,7 +75,10 @@ class Violation:
 
     @property
     def misfit(self) -> str:
-        """The `blocked` operation as printed in the table, then `statement`. Users' tests match its beginning."""
+        """The message "OPERATION cannot be placed." for the `blocked` operation, followed by `statement`.
+
+        Tests may rely on how this message begins.
+        """
         return f"{self.blocked} cannot be placed. {self.statement}"
 
     def render(self) -> str:

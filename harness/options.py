@@ -164,7 +164,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         ),
     ] = None
     clock: Annotated[
-        Word, Option("Which clock the clock fault changes", axis=True, environments=REAL_ENVIRONMENTS, choices=CLOCKS)
+        Word,
+        Option(
+            "How clock faults work (node skews the wall clock; monotonic also changes the monotonic clock's rate)",
+            axis=True,
+            environments=REAL_ENVIRONMENTS,
+            choices=CLOCKS,
+        ),
     ] = "node"
     base_image: Annotated[str | None, Option("The base image for node images", environments=("docker",))] = None
     subnet: Annotated[
@@ -213,7 +219,7 @@ class Options(Settings, frozen=True, kw_only=True):
     concurrency: Annotated[
         str | int,
         Option(
-            "Number of client workers, such as 10, or 4n for four per node; 2n gives at least six",
+            "Number of client workers, such as 10, or 4n for four per node; 2n is raised to six on small clusters",
             axis=True,
             parse=parse_concurrency,
         ),
@@ -255,7 +261,8 @@ class Options(Settings, frozen=True, kw_only=True):
         float | None, Option("Seconds that the clients may take to close; by default 2, or as the adapter sets")
     ] = None
     fail_fast: Annotated[
-        bool, Option("End the main phase as soon as a violation is visible; the run still heals, reads and checks")
+        bool,
+        Option("Stop the workload at the first violation, then heal the faults, do the final reads and check as usual"),
     ] = False
     drop_data: Annotated[bool, Option("Delete the nodes' data directories after the run; their logs are kept")] = False
 

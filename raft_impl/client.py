@@ -68,7 +68,7 @@ class Client:
     # Operations; all raise OperationFailedError or OperationUnknownError
 
     async def open_session(self) -> int:
-        """Return the number of a new session, to which all later writes of this client belong."""
+        """Open a session and return its number. All later writes of this client belong to that session."""
         reply = await self._call(Request(0, "open_session"), safe=True)
         self._session, self._sequence = reply.session, 0
         return reply.session or 0
@@ -79,21 +79,22 @@ class Client:
         return reply.value, reply.version
 
     async def write(self, key: str, value: object) -> int:
-        """Return the register's version after the write."""
+        """Write `value` to the register `key`, and return the register's new version."""
         session, sequence = self._numbered()
         request = Request(0, "write", key, value, session=session, sequence=sequence)
         return (await self._call(request, safe=session is not None)).version
 
     async def cas(self, key: str, old: object, new: object) -> int:
-        """Return the register's version after the change. A mismatch raises OperationFailedError."""
+        """Replace `old` with `new`; return the new version. Raises OperationFailedError if the value is not `old`."""
         session, sequence = self._numbered()
         request = Request(0, "cas", key, old=old, new=new, session=session, sequence=sequence)
         return (await self._call(request, safe=session is not None)).version
 
     async def transact(self, *steps: Sequence[object]) -> list[tuple[object, int]]:
-        """Return (value, version) of each step: ("read", key), ("write", key, value) or ("cas", key, old, new).
+        """Execute the steps as one transaction, and return (value, version) for each step.
 
-        All steps are executed at once, or none of them if a cas does not match.
+        A step is ("read", key), ("write", key, value) or ("cas", key, old, new). The transaction is atomic: if a cas
+        does not match, no step takes effect.
         """
         session, sequence = self._numbered()
         request = Request(0, "transaction", value=steps, session=session, sequence=sequence)
@@ -101,9 +102,9 @@ class Client:
         return msgspec.convert(reply.value, list[tuple[object, int]])
 
     async def change_members(self, members: Mapping[str, str]) -> list[str]:
-        """Return the members once these, and no others, make up the cluster (docs/raft.md, "Membership").
+        """Change the cluster to exactly these members, then return them (docs/raft.md, "Membership").
 
-        `members` maps each one to its HOST:PORT, which may be empty for those that founded the cluster.
+        `members` maps each member's name to its HOST:PORT, which may be empty for the cluster's original members.
         """
         reply = await self._call(Request(0, "change_membership", value=dict(members)), safe=True)
         return msgspec.convert(reply.value, list[str])

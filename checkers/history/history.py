@@ -32,9 +32,12 @@ _call_rank = attrgetter("call_rank")
 
 
 class History:
-    """A well-formed history: operations in order of their calls, with distinct ranks.
+    """A well-formed history: operations in the order in which they were called.
 
-    Create it with `History.of_events` or `History.of_operations`, which raise HistoryError. Nemesis events are dropped.
+    Every call and every return has a distinct rank, which is its position in the order of all calls and returns.
+
+    Create it with `History.of_events` or `History.of_operations`, which raise HistoryError for malformed input. Nemesis
+    events are dropped.
     """
 
     def __init__(
@@ -49,7 +52,7 @@ class History:
     def of_events(cls, events: Iterable[Event], source: str = "history") -> "History":
         """Return the history of these events, ordered by their indexes if each has one.
 
-        The first event counts as line 1 of `source`.
+        `source` names the history in messages, which refer to the first event as line 1.
         """
         return cls.of_numbered_events(zip(count(1), events), source)
 
@@ -74,9 +77,10 @@ class History:
 
     @classmethod
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
-        """Return the history of operations with call and return times, ignoring their ranks. O(n log n).
+        """Return the history of these operations, ordered by their call and return times. O(n log n).
 
-        Operations without times must come from another history, whose order they keep.
+        The `call_rank` and `return_rank` of operations with times are ignored. Operations without times must come from
+        another history, whose order they keep.
         """
         operations = list(operations)
         if any(map(_lacks_a_time, operations)) and _has_distinct_ranks(operations):
@@ -94,7 +98,9 @@ class History:
 
     @property
     def has_real_time(self) -> bool:
-        """Whether ranks tell which operation returned before another was called. That needs recorded invocations."""
+        """Whether the history shows if one operation returned before another was called. That needs recorded
+        invocations.
+        """
         return not (self.operations and self.operations[0].call_inferred)
 
     @property
@@ -114,7 +120,7 @@ class History:
         return History(operations, self.source, self.columns.part(operations, places))
 
     def by_key(self) -> Iterator["History"]:
-        """Yield the history of each key, the smallest first. O(n)."""
+        """Yield the history of each key, starting with the key that has the fewest operations. O(n)."""
         if len(self.columns.keys) <= 1:
             yield self
         else:

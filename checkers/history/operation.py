@@ -62,11 +62,14 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     it may have observed the value `actual`) or "info" (indeterminate). `echoed` means that the result only repeats the
     argument, which in some formats stands for no result.
 
-    Times may be in any unit. An operation given as an interval has a `call_time`; without a `return_time` it never
-    returned, and is treated as "info" regardless of its status. Both are None for events without times. Ranks order all
-    calls and returns of a history. Lines and indexes say where the operation was recorded. `recorded_as` is its
-    original name if it was translated for the model: a `delete` is checked as a write of null. `call_inferred`
-    means that the file had only completions, so ranks give the order within each process, but not real time.
+    Times may be in any unit. An operation with a `call_time` but no `return_time` never returned, and is treated as
+    "info" regardless of its status. Both times are None if the history was recorded without times.
+
+    `call_rank` and `return_rank` are positions in the order of all calls and returns of the history. `line`,
+    `return_line`, `call_index` and `return_index` are the line numbers and indexes of the two recorded events.
+    `recorded_as` is the operation's original name if it was translated for the model: a `delete` is checked as a write
+    of null. `call_inferred` means that the file had only completions, so ranks give the order within each process, but
+    not real time.
     """
 
     f: str

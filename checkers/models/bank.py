@@ -31,8 +31,8 @@ class Amount(Fraction):
 def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     """Return a bank with `transfer`, and `read` of all balances: as a map, a list, or a list of [account, balance].
 
-    `initial` is the total, or all balances. By default, the first read determines it. No balance may be negative,
-    unless `overdrafts`.
+    `initial` is the total, or all balances. By default, the first read determines the total. No balance may be
+    negative, unless `overdrafts` is true.
     """
     start = freeze_initial("bank", initial)
     total = (

@@ -43,8 +43,10 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     """Return the name of the only model that fits the operations, or "register" if there are no operations.
 
     Pass `counted` if versions are known to count updates from 0, as in runs of the harness. Raises ModelError, which
-    names the option to use, if several models fit or none does. A history whose first writing transaction appends is
-    `list-append`. If no model fits, the reads of each result type are tried alone, since the others may be corrupt.
+    names the option to use, if several models fit or none does.
+
+    If the first transaction that writes uses `append`, the model is `list-append`. If no model fits all the reads, some
+    of them may be corrupt, so the reads are grouped by the type of their result and each group is tried separately.
     """
     operations = operations if isinstance(operations, History) else list(operations)
     if has_appends(op.value or op.result for op in islice(operations, TRANSACTION_SAMPLE_SIZE)):

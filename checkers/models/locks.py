@@ -114,7 +114,10 @@ def _can_follow(first: Operation, second: Operation, releases: dict[State, Remov
 
 
 def fenced_lock(initial: object = None) -> Model:
-    """Return a lock with leases and tokens. The first token must be greater than `initial`, if that is given."""
+    """Return a lock with leases, whose `acquire` returns a fencing token that is greater than all earlier ones.
+
+    The first token must be greater than `initial`, if that is given.
+    """
     start = (None, freeze_initial("fenced-lock", initial))
     return Model(
         "fenced-lock",

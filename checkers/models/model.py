@@ -32,7 +32,7 @@ class Illegal:
 
 
 ILLEGAL: Final = Illegal()
-"""What a step returns for an operation that is not legal in the given state."""
+"""What a model's `step` function returns for an operation that is not legal in the given state."""
 Step = Callable[[Any, Operation], State | Illegal]
 """`step(state, operation)` returns the next state, or ILLEGAL if the operation is not legal in that state.
 
@@ -41,7 +41,7 @@ The state is typed Any so that a step function can declare its own type: `step(t
 
 
 class ModelError(ValueError):
-    """A model that is malformed, does not fit the history, or raised. The message is one line."""
+    """A model is malformed, does not fit the history, or raised an exception. The message is one line."""
 
 
 class NotApplicableError(ModelError):
@@ -72,15 +72,15 @@ class Hints:
     """Names of operations that are legal in every state and lead to the same state from all of them: blind writes."""
 
     per_key: bool | None = None
-    """Semantics, not a hint: whether each key is an independent copy of the model. If so, a history is linearizable if
-    and only if the operations on each key are (Herlihy and Wing's locality), and keys are checked separately. None
-    means True, unless the step reads `operation.key`: then its state may span all keys, so the history is also checked
-    as a whole.
+    """Whether each key is an independent copy of the model. This setting can change the verdict. If it is true, a
+    history is linearizable if and only if the operations on each key are (Herlihy and Wing's locality), and keys are
+    checked separately. None means True, unless the step reads `operation.key`: then its state may span all keys, so the
+    history is also checked as a whole.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
-    """Semantics, not a hint: returns whether an operation constrains or changes the state. The checker ignores all
-    other operations. By default, only failed operations are ignored.
+    """Returns whether an operation constrains or changes the state. The checker ignores all other operations, so this
+    function can change the verdict. By default, only failed operations are ignored.
     """
 
     datatype: str = ""
@@ -113,17 +113,22 @@ class Hints:
     """Returns whether an operation is legal in every state and commutes with all others for which this is true."""
 
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
-    """Given all operations, returns a function from states to states. States with the same image cannot be told apart
-    by any continuation made of these operations. The image is ILLEGAL if no linearization passes through the state."""
+    """Given all operations, returns a function that maps a state to a canonical form. Two states may have the same form
+    only if no sequence of these operations can tell them apart. The function returns ILLEGAL to rule out a state that
+    no linearization passes through.
+    """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None
-    """Given all operations, returns a function that is false only for an operation that is legal in no state that they
-    can reach, in any order and however often each takes place."""
+    """Given all operations, returns a function that tests whether an operation could ever be legal. That function may
+    return false only if the operation is illegal in every state that the given operations can reach, in any order and
+    with any number of repetitions.
+    """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Returns the values that an operation involves. Group the values that are connected by shared operations: a
-    linearizable history stays linearizable if all operations on one group are deleted. An operation with no values, (),
-    can always be deleted; an operation for which the result is None never can.
+    """Returns the values that an operation involves. The checker uses them to delete operations from a counterexample.
+    Values that occur in the same operation belong to the same group, and a linearizable history must stay linearizable
+    if all operations on one group are deleted. Return () for an operation that can always be deleted, and None for one
+    that must never be deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
@@ -152,7 +157,11 @@ class Hints:
 
 @dataclass(frozen=True)
 class Model(Hints):
-    """A sequential specification: a name, the initial state and a pure step, with optional hints."""
+    """A sequential specification: a name, the initial state and a pure function `step`.
+
+    `step(state, operation)` returns the next state, or ILLEGAL. Most other attributes are optional hints: facts about
+    the model that let the checker work faster or find smaller counterexamples.
+    """
 
     name: str
     initial: State
@@ -279,9 +288,9 @@ class Anomaly(NamedTuple):
     """A few operations that contradict each other, with an explanation.
 
     `core` holds the operations, and `blocked` is the one that completes the contradiction. If `sentence` begins with a
-    space or a comma, it continues a description of `blocked`: `process 3 read 2` + ` after process 1 wrote 5`.
-    `projection` is a 1-tuple with the name of the part of the state concerned, or empty for the whole state. `relaxed`
-    is true if even the `relaxed` model rejects the operations.
+    space or a comma, it continues a description of `blocked`: `process 3 read 2` + ` after process 1 wrote 5`. If the
+    contradiction concerns only one part of the state (see `Projections`), `projection` is a 1-tuple with that part's
+    name; otherwise it is empty. `relaxed` is true if even the weaker model `Model.relaxed` rejects the operations.
     """
 
     core: tuple[Operation, ...]

@@ -23,7 +23,7 @@ def nondeterministic(
     """Return a model whose `steps` return every state that may follow, or none if the operation is illegal.
 
     Its state is the set of all states that it may be in (the subset construction), so that every engine can check it. A
-    read can therefore change the state, by ruling some out. An unfinished operation in `reads` constrains nothing.
+    read can therefore change the state, by ruling some out. An indeterminate operation in `reads` constrains nothing.
     """
     start = _validate_initial_states(name, initial)
     return Model(

@@ -27,7 +27,10 @@ def stack(initial: object = None) -> Model:
 
 
 def priority_queue(initial: object = None) -> Model:
-    """Return a priority queue: `enqueue` a number, a string or a list of them, `dequeue` the smallest."""
+    """Return a priority queue: `enqueue` a value, `dequeue` the smallest.
+
+    A value is a number, a string, or a list of such values.
+    """
     return _make_model("priority-queue", initial, (), _priority_step)
 
 

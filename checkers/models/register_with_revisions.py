@@ -27,7 +27,9 @@ NO_VERSION = -1
 
 
 def revision_register(initial: object = None) -> Model:
-    """Return a cas register whose state is (value, version). Each successful write or cas increases the version.
+    """Return a cas register whose state is (value, version).
+
+    Each successful write or cas increases the version by any amount.
 
     If a reply has no version, the version is not compared.
     """
@@ -49,7 +51,7 @@ def revision_register(initial: object = None) -> Model:
 
 
 def may_be_counts(operations: Iterable[Operation]) -> bool:
-    """Return whether no version is higher than the number of updates of its key."""
+    """Return whether the versions could be update counts: none exceeds the number of updates of its key."""
     update_counts: Counter[Key] = Counter()
     highest: dict[Key, int] = {}
     for op in interruptible(operations):

@@ -79,7 +79,7 @@ def cas_register(initial: object = None) -> Model:
 
 
 def versioned_register(initial: object = None) -> Model:
-    """Return a cas register whose state is (value, version). Each successful write or cas increments the version.
+    """Return a cas register whose state is (value, version). Each successful write or cas adds 1 to the version.
 
     A reply carries the version after the operation. Where it has none, the version is not compared.
     """

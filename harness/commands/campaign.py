@@ -46,7 +46,10 @@ class PlanOptions:
     """The command-line options that override settings of a plan, other than its axes. Each field is a flag."""
 
     hosts: Annotated[str | None, Flag(help="Hosts for --env ssh or attach, as a file or a list.")] = None
-    seeds: Annotated[str | None, Flag(help="Seeds for each combination: 100, 1..100, or fresh:20.")] = None
+    seeds: Annotated[
+        str | None,
+        Flag(help="Seeds for each combination: a count (100), a range (1..100), or new random seeds (fresh:20)."),
+    ] = None
     time_limit: Annotated[float | None, Flag(help="Seconds of operations and faults in each run.")] = None
     operation_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['operation_timeout'].help}.")] = None
     startup_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['startup_timeout'].help}.")] = None
@@ -60,11 +63,20 @@ class PlanOptions:
     runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
     run_wall: Annotated[float | None, Flag(help="Timeout per run in seconds, including setup and checks.")] = None
     memory: Annotated[int | None, Flag(help="Address space limit per run, in megabytes.")] = None
-    keep: Annotated[str | None, Flag(help="Valid runs to keep in full: all, a number, or failures (none).")] = None
-    disk: Annotated[float | None, Flag(help="Prune old valid runs above this size, in megabytes.")] = None
-    shrink_budget: Annotated[float | None, Flag(help="CPU seconds for shrinking new failures; 0 for none.")] = None
+    keep: Annotated[
+        str | None,
+        Flag(help="How many valid runs keep their histories and logs: all, a number, or failures (no valid run does)."),
+    ] = None
+    disk: Annotated[
+        float | None,
+        Flag(help="Delete the files of the oldest valid runs when the campaign exceeds this many megabytes."),
+    ] = None
+    shrink_budget: Annotated[
+        float | None, Flag(help="Total CPU seconds for shrinking new failures in the simulator; 0 disables it.")
+    ] = None
     shrink_wall: Annotated[
-        float | None, Flag(help="Seconds for shrinking new failures on real nodes. The built-in Raft needs none.")
+        float | None,
+        Flag(help="Total seconds for shrinking new failures on real nodes. The built-in Raft uses --shrink-budget."),
     ] = None
     name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
 

@@ -33,41 +33,67 @@ class CheckFlags:
     model: Annotated[str, Flag(help="The model to check against; auto infers it from the operations.")] = AUTO
     isolation: Annotated[str | None, Flag(help="Isolation level of transactions; default: strict-serializable.")] = None
     consistency: Annotated[
-        str | None, Flag(help="linearizable, or eventual: check only final reads of sets and counters.")
+        str | None,
+        Flag(help="linearizable or eventual. With eventual, only the final reads of sets and counters are checked."),
     ] = None
     negative_balances: Annotated[bool, Flag(help="Let the accounts of a bank be overdrawn.")] = False
     form: Annotated[str, Flag("--format", "jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")] = AUTO
     init: Annotated[str, Flag(help="Initial value as JSON or EDN, a map from keys to values, or unknown.")] = "null"
-    failed_cas: Annotated[str, Flag(help="observe (a failed cas saw another value) or ignore; auto: by format.")] = AUTO
-    nil_read: Annotated[str, Flag(help="value or unknown: what a successful read of nil means.")] = "value"
-    keyed: Annotated[str, Flag(help="yes or no: whether values are [key value].")] = AUTO
-    order: Annotated[str, Flag(help="Order events by file or time; auto: time for concatenated logs.")] = AUTO
+    failed_cas: Annotated[
+        str,
+        Flag(
+            help="How to treat a failed compare-and-set: observe (it shows that the register did not hold the "
+            "expected value) or ignore. With auto, the file's format decides."
+        ),
+    ] = AUTO
+    nil_read: Annotated[
+        str, Flag(help="What a read of nil means: value (the register was empty) or unknown (it matches any state).")
+    ] = "value"
+    keyed: Annotated[
+        str, Flag(help="Whether values are [key value] pairs, as in Jepsen tests with several keys: yes, no or auto.")
+    ] = AUTO
+    order: Annotated[
+        str,
+        Flag(help="Event order: file (by index or line) or time (by timestamp); auto uses time for concatenated logs."),
+    ] = AUTO
     fields: Annotated[
-        Several, Flag("--field", "Give a field a role: result=got, f=Input.Op, key=bucket,name or cas=old,new.")
+        Several,
+        Flag(
+            "--field",
+            "What a log field means, as ROLE=FIELD: result=got, f=Input.Op, key=bucket,name or cas=old,new.",
+        ),
     ] = None
     renames: Annotated[Several, Flag("--rename", "Rename an operation or an outcome: fetch=read, 0=get, no=fail.")] = (
         None
     )
-    results: Annotated[Several, Flag("--result", "Say what an update returns, such as put=previous.")] = None
+    results: Annotated[
+        Several, Flag("--result", "Say what an update returns: put=previous means that put returns the previous value.")
+    ] = None
     empty: Annotated[str | None, Flag(help="The value that stands for an empty queue or a missing key.")] = None
-    ignore: Annotated[Several, Flag(help="Fields that have no role, separated by commas.")] = None
-    strict: Annotated[bool, Flag(help="Refuse any field that has no role and is not listed in --ignore.")] = False
+    ignore: Annotated[Several, Flag(help="Fields of your log to ignore, separated by commas.")] = None
+    strict: Annotated[
+        bool, Flag(help="Reject a log with a field whose meaning is unknown, unless --ignore lists that field.")
+    ] = False
     numbers: Annotated[str, Flag(help="numeric or text: how to compare CSV cells such as 1.1 and 1.10.")] = AUTO
     time_zone: Annotated[str | None, Flag(help="The zone of dates that have none, such as UTC or +02:00.")] = None
     mapping: Annotated[Path | None, Flag(help="A TOML or JSON file with options such as field and rename.")] = None
-    engine: Annotated[str, Flag(help="auto, register, search or reference.")] = AUTO
+    engine: Annotated[
+        str, Flag(help="The algorithm that checks linearizability: auto, register, search or reference.")
+    ] = AUTO
     time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None
     memory_limit: Annotated[int | None, Flag(help="Memory limit per file, in bytes.")] = None
     max_line: Annotated[int, Flag(help="Maximum length of a line, in bytes.")] = DEFAULT_LIMITS.line_bytes
     max_nesting: Annotated[int, Flag(help="Maximum nesting depth of a value.")] = DEFAULT_LIMITS.nesting
     max_ratio: Annotated[int, Flag(help="Maximum compression ratio of a file.")] = DEFAULT_LIMITS.ratio
     all_keys: Annotated[bool, Flag("--all", "Check every key; show every anomaly.")] = False
-    explain: Annotated[bool, Flag(help="Say which unfinished operations must have happened.")] = False
+    explain: Annotated[bool, Flag(help="Say which indeterminate operations must have taken effect.")] = False
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False
     linearization: Annotated[bool, Flag(help="List the operations of a valid history in a legal order.")] = False
     graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None
     truncated_tail: Annotated[str, Flag(help="error or drop: how to treat an incomplete last line.")] = "error"
-    invariants: Annotated[bool, Flag(help="Check Raft traces: DIR/NODE/trace.jsonl.")] = False
+    invariants: Annotated[
+        bool, Flag(help="Check Raft's invariants on the traces DIR/NODE/trace.jsonl, where DIR is the given path.")
+    ] = False
     as_json: Annotated[bool, Flag("--json", "Only JSON on stdout.")] = False
 
     def list_given(self) -> Iterator[list[str]]:

@@ -76,7 +76,7 @@ class Diagnosis:
 def doctor_command(
     as_json: Annotated[bool, Flag("--json", help="Only JSON on stdout.")] = False,
 ) -> None:
-    """Show what this machine supports, what is missing, and what that is needed for.
+    """Show what this machine supports, what is missing, and which features need the missing parts.
 
     Always exits with 0, because simulating the built-in Raft needs nothing.
     """

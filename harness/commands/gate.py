@@ -25,8 +25,8 @@ def gate_command(
 ) -> None:
     """Decide whether a campaign passes: exit with 0 if it does, 1 if a check fails, 2 if evidence is missing.
 
-    A name or a plan selects its newest campaign, which must have tested what the plan specifies. To apply the gate as
-    soon as a campaign ends, use `splitbrain campaign --gate`.
+    If CAMPAIGN is the name or the file of a plan, the newest campaign of that plan is used. That campaign must have
+    tested what the plan specifies. To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """
     from splitbrain.harness.campaign.find_campaign import find_campaign_for_gate
 

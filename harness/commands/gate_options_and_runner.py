@@ -46,9 +46,13 @@ class GateOptions:
     max_unknown: Annotated[float | None, Flag(help="The maximum fraction of unknown or crashed runs.")] = None
     max_inconclusive: Annotated[float | None, Flag(help="The maximum fraction of inconclusive runs.")] = None
     faults: Annotated[
-        int | None, Flag(help="The minimum number of proved faults of each type, per combination of options.")
+        int | None,
+        Flag(
+            help="The minimum number of faults of each type that are shown to have taken effect, "
+            "per combination of options."
+        ),
     ] = None
-    operations: Annotated[int | None, Flag(help="The minimum number of answered operations.")] = None
+    operations: Annotated[int | None, Flag(help="The minimum number of operations that got a reply.")] = None
     leader_changes: Annotated[int | None, Flag(help="The minimum number of leader changes.")] = None
     minority_leader_cuts: Annotated[
         int | None, Flag(help="The minimum number of partitions that cut the leader off from the majority.")
@@ -56,7 +60,9 @@ class GateOptions:
     majority_leader_cuts: Annotated[
         int | None, Flag(help="The minimum number of partitions that leave the leader with a majority.")
     ] = None
-    threshold: Annotated[list[str] | None, Flag(help="A required bound, such as p99<500ms; repeatable.")] = None
+    threshold: Annotated[
+        list[str] | None, Flag(help="A performance limit to meet, such as p99<500ms for latency; repeatable.")
+    ] = None
     report: Annotated[
         str | None, Flag(help="Reports to write, separated by commas: junit, json, markdown, images.")
     ] = None

@@ -19,7 +19,9 @@ def prune_command(
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Prune the store to a budget: first the files of valid runs, then old failures, but never the newest campaign.
+    """Delete old runs to keep the store within a budget, which limits their age or total size.
+
+    The files of valid runs are deleted first, then old failures. The newest campaign is never deleted.
 
     A campaign whose plan has a [store] table does this automatically, before and after its runs.
     """

@@ -68,12 +68,18 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def clock(self) -> str:
-        """A JSON file, `{"offset_ms": 0, "rate": 1.0}`, that is replaced by rename when the node's clock is set."""
+        """A JSON file, `{"offset_ms": 0, "rate": 1.0}`, that says how the node's clock should be skewed.
+
+        The harness replaces the file atomically when it changes the clock.
+        """
         return f"{self.directory}/clock.json"
 
     @property
     def disk(self) -> str:
-        """A JSON file, `{"sync_error": true}` for instance, that is replaced when the node's disk is set."""
+        """A JSON file, `{"sync_error": true}` for instance, that says which disk faults the node should simulate.
+
+        The harness replaces the file when those faults change.
+        """
         return f"{self.directory}/disk.json"
 
     def run(

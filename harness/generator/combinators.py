@@ -34,18 +34,22 @@ Step = tuple[Answer, "Generator"]
 class Generator(Protocol):
     """An immutable value that decides which operation to invoke next, on which thread and when.
 
-    After the answer `Later`, `next` is called again at that time; after PENDING, only when an event has occurred. A
-    generator that waits for anything other than the clock must therefore return PENDING. An exhausted generator may be
-    asked again while operations are in flight, and must then return None again.
+    If `next` answers `Later(time_ns)`, it is called again at that time. If it answers PENDING, it is called again only
+    after an event has occurred. A generator that waits for anything other than the clock must therefore return PENDING.
+    An exhausted generator may be asked again while operations are in flight, and must then return None again.
     """
 
     def next(self, context: Context) -> Step | None:
-        """Return a due `context.invocation`, `Later` or PENDING, with the generator to use next; None if exhausted."""
+        """Return a pair of an answer and the generator to use next, or None if there are no more operations.
+
+        The answer is `context.invocation(...)` to start an operation now, `Later` to wait until a given time, or
+        PENDING to wait for an event.
+        """
 
     def update(self, context: Context, event: Event) -> Generator:
         """Return the generator to use after this invocation or completion.
 
-        If the event changes nothing, return `self`: the combinators around it then need no copies either.
+        If the event changes nothing, return `self`, so that the generators that wrap this one need not be copied.
         """
 
 
@@ -88,7 +92,7 @@ class Once(_Stateless, frozen=True):
 
 
 class Calls(_Stateless, frozen=True):
-    """An endless source: each operation is what `function(random)` returns when it is due."""
+    """An endless generator that calls `function(random)` each time it needs an operation."""
 
     function: Callable[[Random], Template]
 
@@ -133,17 +137,20 @@ class Synchronize(_Stateless, frozen=True):
 
 
 def phases(*generators: Generator) -> Generator:
-    """Return a generator that runs these in turn, with all threads finishing each first (Jepsen `phases`)."""
+    """Return a generator that runs `generators` one after another (Jepsen `phases`).
+
+    All threads finish the operations of one generator before the next generator begins.
+    """
     return Sequential(tuple(Synchronize(generator) for generator in generators))
 
 
 def operations(templates: Iterable[Template]) -> Generator:
-    """Return a generator of each operation once, in order, on any free thread."""
+    """Return a generator that invokes each of `templates` once, in order, on any free thread."""
     return Sequential(tuple(Once(template) for template in templates))
 
 
 class FlipFlop(_Stateless, frozen=True):
-    """One operation of the first, one of the second, and so on until one is exhausted (Jepsen `flip-flop`)."""
+    """Takes operations from `now` and `then` alternately, until either is exhausted (Jepsen `flip-flop`)."""
 
     now: Generator
     then: Generator
@@ -177,7 +184,7 @@ class Mix(Struct, frozen=True):
 
 
 class AnyOf(Struct, frozen=True):
-    """The next operation that is due in any generator; a random one if several are (Jepsen `any`)."""
+    """Takes the next operation from whichever generator has one ready, at random if several do (Jepsen `any`)."""
 
     generators: tuple[Generator, ...]
 
@@ -242,7 +249,7 @@ def _earlier_wait(first: Waiting, second: Waiting) -> Waiting:
 
 
 class Limit(Struct, frozen=True):
-    """At most that many operations (Jepsen `limit`)."""
+    """Takes at most `count` operations from the generator (Jepsen `limit`)."""
 
     count: int
     generator: Generator
@@ -284,7 +291,10 @@ _UNTIL_POLL_NS = 250_000_000
 
 
 class Until(Struct, frozen=True):
-    """Runs the generator until `is_over()`, which must then stay true. Unlike other generators, this is not a value."""
+    """Runs the generator until `is_over()` returns true. From then on, `is_over()` must always return true.
+
+    Unlike other generators, this one is not pure, because it depends on outside state.
+    """
 
     is_over: Callable[[], bool]
     generator: Generator
@@ -303,7 +313,7 @@ class Until(Struct, frozen=True):
 
 
 class After(Struct, frozen=True):
-    """Starts the generator `seconds` after the first call of `next`, as if after Jepsen's `sleep`."""
+    """Waits for `seconds` from the first call of `next`, like Jepsen's `sleep`, and then runs the generator."""
 
     seconds: float
     generator: Generator
@@ -408,7 +418,7 @@ def nemesis(generator: Generator) -> Generator:
 
 
 class Divided(Struct, frozen=True):
-    """Several generators at the same time, each on threads of its own."""
+    """Runs several generators at the same time: `generators[i]` runs on the threads `owners[i]`."""
 
     owners: tuple[Threads, ...]
     generators: Generators
@@ -436,12 +446,12 @@ class Reserve(_Stateless, frozen=True):
 class EachProcess(Struct, frozen=True):
     """A copy of the generator for each process, all at the same time (Jepsen `each-process`).
 
-    When an `info` retires a process, its thread starts a new copy.
+    After an indeterminate (`info`) operation, the thread continues as a new process, with a new copy.
     """
 
     generator: Generator
     copies: Generators = ()
-    """One for each thread, from the first call of `next` on."""
+    """Each thread's copy of the generator. Empty until `next` is first called."""
 
     def next(self, context: Context) -> Step | None:
         owners = tuple([(thread,) for thread in context.threads])
@@ -463,9 +473,10 @@ class EachProcess(Struct, frozen=True):
 
 
 class PerKey(Struct, frozen=True):
-    """Groups of threads, each on a key of its own. When a key is exhausted its group takes the next one.
+    """Divides the threads into groups of `group_size`, each of which works on its own key.
 
-    `make(key)` returns the generator of a key. Jepsen's `independent/concurrent-generator`.
+    `make(key)` returns the generator for a key. When that generator is exhausted, its group moves to the next unused
+    key. This corresponds to Jepsen's `independent/concurrent-generator`.
     """
 
     group_size: int

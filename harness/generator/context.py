@@ -26,7 +26,7 @@ class Template(NamedTuple):
 
 
 class Later(Struct, frozen=True):
-    """Nothing is due before that time."""
+    """The answer of a generator that has no operation before `time_ns`."""
 
     time_ns: int
 
@@ -42,7 +42,7 @@ PENDING: Final = Pending.PENDING
 Waiting = Later | Literal[Pending.PENDING]
 """The answers of a generator that has no operation yet."""
 Answer = Event | Waiting
-"""The answer of a generator: an invocation that is due, or what it waits for."""
+"""What a generator answers when asked for an operation: an invocation to perform now, or `Later` or PENDING."""
 
 _NO_PROCESSES: Final[Mapping[Thread, int]] = {}
 
@@ -52,8 +52,9 @@ class Context(Struct, frozen=True):
 
     `workers` is the number of client workers. The generator may use `threads`, which have a fixed order, except those
     that are `busy`. It must take random numbers from `random`. `streams` holds all random streams by name; they are
-    separate so that the nemesis never changes the clients' random choices. `processes` maps each thread whose first
-    process was retired to its current process. `index` is the index of the next event.
+    separate so that the nemesis never changes the clients' random choices. After an indeterminate operation, a thread
+    continues as a new process; `processes` maps each such thread to its current process. `index` is the index of the
+    next event.
     """
 
     time_ns: int
@@ -72,7 +73,7 @@ class Context(Struct, frozen=True):
         return tuple([thread for thread in self.threads if thread not in busy])
 
     def only(self, threads: Threads, random: Random | None = None) -> Context:
-        """Return the context with only these of its threads, and perhaps another random stream."""
+        """Return a copy of the context that is restricted to `threads`, and uses `random` if that is given."""
         if threads is self.threads and random is None:
             return self
         # Written out, since `replace` is slow and this happens several times for each operation.

@@ -26,7 +26,8 @@ CompletionType = Literal["ok", "fail", "info"]
 class Completion(Struct, frozen=True):
     """The outcome of an operation: `ok`, `fail` (it certainly did not take effect) or `info` (indeterminate).
 
-    Without a `value`, the event repeats the value of the invocation. `actual` is the value that made a cas fail.
+    If `value` is not set, the completion is recorded with the value of the invocation. `actual` is the value that made
+    a cas fail.
     """
 
     type: CompletionType

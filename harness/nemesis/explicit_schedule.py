@@ -30,11 +30,17 @@ _MAX_OVERTIME_NS = 600_000_000_000
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """One fault of a schedule. Times are in nanoseconds since the start of the run.
 
-    Without `end_ns`, the fault lasts until the run ends. `asked` is the request: an option for each of the fault's
-    choices, and a number for each parameter that was specified. `resolved` is the concrete injection, or None to choose
-    the targets again. A `lasting` (persistent) fault begins after all others have ended, and stays active while the
-    cluster must recover. `overtime_ns` is how long clients keep running after the time limit; a run that was extended
-    for its faults records this in its first window. So does `Run.schedule` with the `tuning` that `--nemesis all` drew.
+    Without `end_ns`, the fault lasts until the run ends.
+
+    `asked` describes the fault as it was requested: its variant, such as the shape of a partition or the target of a
+    kill, and any numeric parameters that were specified. `resolved` describes what was actually injected, such as which
+    nodes were affected. If it is None, the targets are chosen when the fault begins.
+
+    A `lasting` (persistent) fault begins after all others have ended, and stays active while the cluster must recover.
+
+    Two fields describe the whole run, and are recorded in the first `FaultWindow` of a schedule. `overtime_ns` is how
+    long clients keep running after the time limit, if the run was extended to give its faults more time. `tuning` holds
+    the settings that `--nemesis all` chose at random; `Run.schedule` fills it in.
     """
 
     fault: str

@@ -11,11 +11,14 @@ from splitbrain.checkers.history import NEMESIS, Event
 
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
-    """The operation certainly did not take effect. The message is a short error code, such as the system's own."""
+    """Raised by a client if the operation certainly did not take effect.
+
+    The message is a short error code, such as the one that the system under test returned.
+    """
 
 
 class Indefinite(Exception):  # noqa: N818
-    """The outcome is indeterminate: the operation may have taken effect, may do so later, or never."""
+    """Raised by a client if the outcome is unknown: the operation may have taken effect, may do so later, or never."""
 
 
 def is_listed_as_definite(error: BaseException, definite: Iterable[type[BaseException]]) -> bool:
@@ -51,7 +54,7 @@ class Versioned(NamedTuple):
 
 
 class Mismatch(msgspec.Struct, frozen=True):
-    """A cas that did nothing because the register held `actual`, at `version`."""
+    """What a client returns for a compare-and-set that failed because the register held `actual`, at `version`."""
 
     actual: object
     version: int | None = None

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Check:
-    """A check of a whole run, with its own row in the results and its own signature.
+    """A custom check of a whole run. It gets its own row in the results and its own failure signature.
 
     Subclass it, implement `check`, and list the class or an instance in `System.checks`.
     """

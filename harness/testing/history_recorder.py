@@ -44,7 +44,7 @@ class Recorder:
     """Records the operations of clients. Safe to use from any thread and from asyncio.
 
     An exception of a type in `definite`, or `splitbrain.Definite`, proves that the operation did not take effect. Any
-    other exception makes it indeterminate, unless its name is among `reads`, which change nothing. Exceptions are
+    other exception makes the operation indeterminate, unless `reads` names it as a read-only operation. Exceptions are
     always re-raised.
     """
 
@@ -62,7 +62,7 @@ class Recorder:
 
     @property
     def history(self) -> History:
-        """The history up to now. Calls that have not returned are unfinished."""
+        """The history up to now. Calls that have not returned are indeterminate."""
         return History.of_events(self._copy_events(), "recorder")
 
     def save(self, path: Path | str) -> None:
@@ -75,7 +75,7 @@ class Recorder:
     def operation(self, f: str, value: object = None, key: Key = None) -> RecordedCall:
         """Return a context manager that records its block as one operation.
 
-        Set `result` to what the operation returned, if it returns anything.
+        If the operation returns a value, assign it to `call.result` inside the block `with ... as call`.
         """
         return RecordedCall(self, f, value, key)
 
@@ -86,10 +86,11 @@ class Recorder:
     def record(self, function: str, /) -> Callable[[Function], Function]: ...
 
     def record(self, function: Function | str, /) -> Any:
-        """Decorate a function so that each call is recorded, under its own name or the given one.
+        """Decorate a function so that each call is recorded as an operation.
 
-        An argument `key` is the key, and all others are the value. The function may be a coroutine or a generator,
-        whose result is the list of what it yields.
+        The operation is named after the function, unless you pass a name, as in `@recorder.record("read")`. An argument
+        named `key` becomes the operation's key, and all other arguments become its value. The function may be a
+        coroutine or a generator. For a generator, the recorded result is the list of the values that it yields.
         """
         if isinstance(function, str):
             return lambda decorated: _wrap_function(self, decorated, function)

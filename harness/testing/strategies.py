@@ -48,8 +48,8 @@ def schedules(
 ) -> st.SearchStrategy[tuple[FaultWindow, ...]]:
     """Return schedules of up to `most` faults of these kinds, all beginning within the first `seconds` of a run.
 
-    They shrink to few, early and short faults. Faults of one kind never overlap. Raises ValueError for a fault that the
-    simulator does not support for the `system`, which is named as for `simulate`.
+    Hypothesis shrinks a schedule towards fewer, earlier and shorter faults. Faults of one kind never overlap. Raises
+    ValueError for a fault that the simulator does not support for the `system`, which is named as for `simulate`.
     """
     adapter = SYSTEMS.find(system)
     names = [*FAULTS, *list_adapter_faults(adapter)]
@@ -120,8 +120,8 @@ def linearizable_histories(
 ) -> st.SearchStrategy[list[Operation]]:
     """Return histories of one register, initially None, that are linearizable by construction.
 
-    Some operations never return, whether or not they took effect; at least one does. Models: `cas-register`, or
-    `register` without `cas`.
+    Some operations never return, and may or may not have taken effect. At least one operation returns. Check the
+    histories with the model `cas-register`, or with `register` if `cas` is false.
     """
     return _draw_history(processes, _build_steps_strategy(processes, most, values, cas), arbitrary_results=False)
 

@@ -55,16 +55,22 @@ class RandomOperations(Struct, frozen=True):
 
 
 class ObjectWorkload(Workload):
-    """A workload on many objects of one type. The sequence numbers of operations serve as unique values."""
+    """A workload on many objects of one type, such as queues, with one object per key.
+
+    Implement `choose`. It receives a sequence number for each operation, which you can use as a unique value to write.
+    """
 
     final: ClassVar[str] = "read"
-    """The operation that every object must serve at the end."""
+    """The operation for the final reads. It must succeed on every object after the faults are healed."""
     has_readers: ClassVar[bool] = False
-    """Whether half of the workers read all the time."""
+    """Whether about half of the workers perform only reads."""
 
     @abstractmethod
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
-        """Return the name and the argument of the next operation on that thread. `number` is unique on its key."""
+        """Return the name and the argument of the next operation of `thread`.
+
+        `number` is different for each operation on the same key.
+        """
 
     def generator(self, pace: Pace) -> Generator:
         return pace.per_key(lambda key: RandomOperations(key, self.choose, pace.readers if self.has_readers else None))
