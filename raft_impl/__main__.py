@@ -82,9 +82,9 @@ def _parser() -> argparse.ArgumentParser:
         "--reads",
         choices=get_args(ReadMode),
         default="quorum",
-        help="what keeps reads current; local ones may be stale",
+        help="how reads are served; with local, they may be stale",
     )
-    add("--log", type=Path, metavar="FILE", help="append the log to a file instead of stderr")
+    add("--log", type=Path, metavar="FILE", help="append log messages to a file instead of stderr")
     timing = parser.add_argument_group("timing")
     timing.add_argument("--heartbeat-ms", type=_positive, default=50, metavar="N", help="time between heartbeats")
     timing.add_argument(
@@ -125,20 +125,20 @@ def _add_limits(add: Callable[..., argparse.Action]) -> None:
         metavar="N",
         help="number of client sessions to keep; must be equal on all nodes",
     )
-    add("--apply-per-tick", type=_count, default=0, metavar="N", help="entries applied in a tick, to let the state lag")
+    add("--apply-per-tick", type=_count, default=0, metavar="N", help="apply at most this many entries per clock tick")
 
 
 def _add_faults(add: Callable[..., argparse.Action]) -> None:
-    add("--trace", type=Path, metavar="FILE", help="append one JSON line for each transition")
-    add("--clock", type=Path, metavar="FILE", help="a file that sets this node's clock wrong")
+    add("--trace", type=Path, metavar="FILE", help="append one JSON line for each state transition")
+    add("--clock", type=Path, metavar="FILE", help="a JSON file that says how to skew this node's clock")
     add(
         "--clock-base",
         choices=("monotonic", "realtime"),
         default="monotonic",
-        help="what the node's clock counts; realtime is for tools that fake the wall clock",
+        help="the system clock that the node reads; realtime is for tools that fake the wall clock",
     )
-    add("--disk", type=Path, metavar="FILE", help="a file that makes this node's disk faulty")
-    add("--mutant", type=_mutant, metavar="ID", help="run a known-bad variant")
+    add("--disk", type=Path, metavar="FILE", help="a JSON file that says which disk faults to simulate")
+    add("--mutant", type=_mutant, metavar="ID", help="enable a deliberate bug, such as Q1")
     add("--seed", type=int, metavar="N", help="seed of the election timeouts; random by default")
 
 
