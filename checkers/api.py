@@ -71,19 +71,25 @@ def check(
 ) -> Result:
     """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
 
-    Keys are checked separately if the model allows it, starting with the key that has the fewest operations. The check
-    stops at the first violation unless `all_keys` is true. The budget applies to the whole check. A `meter` tracks how
-    much of a budget has been used. If you pass one, it replaces `budget` and `clock`, so that earlier work, such as
-    reading the history, counts as well. Events are ordered as by `History.of_events`.
+    - `history` holds operations or events. Events are sorted by `index`; if any lacks one, they keep the given order.
+    - `model` is a `Model`, or the name of a built-in one. The models `bank`, `total-queue` and `log` check weaker
+      promises than linearizability, and the result says which.
+    - `budget` limits the whole check, not each key. If the budget runs out, the verdict is unknown.
+    - `engine` selects the algorithm: "auto", "register", "search" or "reference".
+    - `all_keys=True` checks every key, instead of stopping at the first violation. Keys are checked separately if the
+      model allows it, starting with the key that has the fewest operations.
+    - `isolation` is the level for the models `list-append` and `rw-register`; by default strict-serializable.
+    - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set or a counter are
+      checked. "eventual" is the default for a set whose history has an operation named `broadcast`.
 
-    Transactions of `list-append` and `rw-register` are checked against an `isolation` level, by default
-    strict-serializable. With the `consistency` "eventual" instead of "linearizable", only the final reads of a set or
-    a counter are checked; that is the default if the history has a `broadcast`. The models `bank`, `total-queue` and
-    `log` are checked for weaker properties, which the result names.
+    The other arguments are for the harness, and you can ignore them:
 
-    A reply of the wrong type, such as a string from a counter, may be corrupt data or a mistake in the recording. The
-    checker decides by comparing it with the other replies. A `survey` records the types of the values in a history.
-    When you check only a part of a history, pass the survey of the whole history.
+    - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
+    - `meter` tracks a budget that earlier work, such as reading a file, has partly spent. It replaces `budget` and
+      `clock`.
+    - `survey` is needed if `history` is part of a longer history, and holds the types of the values in the longer one.
+      The checker uses these types to decide whether a reply of the wrong type, such as a string from a counter, is
+      corrupt data or a mistake in the recording.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """

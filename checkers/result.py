@@ -12,7 +12,12 @@ from splitbrain.checkers.violation import Violation
 
 
 class Verdict(StrEnum):
-    """valid: a linearization was found and replayed; invalid: there is none; unknown: not decided."""
+    """The answer of a check.
+
+    - `valid`: a linearization was found, and verified by replaying it against the model.
+    - `invalid`: no linearization exists.
+    - `unknown`: the check could not decide.
+    """
 
     VALID = "valid"
     INVALID = "invalid"
@@ -37,18 +42,27 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 class Result:
     """The outcome of a check.
 
-    - `reason` explains the verdict in one sentence, and `why` explains the choice of `engine`.
-    - A valid result has a `witness`: a linearization that was replayed against the model. An invalid result has a
-      `violation`. If the result is unknown because the history is ambiguous, `question` says why. Either a reply has a
-      type that the model cannot return, or a `drain` (which empties a queue) overlaps other operations and the order of
-      its dequeues could not be confirmed.
-    - `relevant` holds the operations that the model considered.
-    - `keys` holds the result of each key if keys were checked separately. A key with both a corrupt reply and another
-      violation has two results.
+    - `reason` explains the verdict in one sentence.
+    - `engine` is the algorithm that was used, and `why` says why it was chosen.
+    - `witness` proves a valid verdict. It is a linearization that was replayed against the model.
+    - `violation` explains an invalid verdict.
+    - `relevant` holds the operations that can affect the verdict.
+    - `keys` holds the result of each key, if keys were checked separately. A key appears twice if it has both a corrupt
+      reply and another violation.
 
-    Transactional histories have an `anomaly` instead of a `violation`, with details in `isolation`. Their witness is
-    the commit order. `schedule` lists the snapshots and commits in order: an entry `n` means that operation n takes its
-    snapshot, and `~n` (that is, `-n - 1`) means that it commits.
+    If the verdict is unknown because the history is ambiguous, `question` describes the ambiguity. There are two kinds:
+
+    - A reply has a type that the model cannot return.
+    - A `drain` of a queue overlaps other operations, and the order in which it removed the elements could not be
+      confirmed.
+
+    For a history of transactions:
+
+    - `anomaly` explains an invalid verdict, instead of `violation`.
+    - `isolation` holds the requested level, the strongest levels that the history satisfies, and the anomalies found.
+    - `witness` is the commit order.
+    - `schedule` is the order of snapshots and commits. An entry `n` means that transaction n takes its snapshot, and
+      `~n` (that is, `-n - 1`) means that it commits. For example, `[0, 1, ~0, ~1]` shows two overlapping transactions.
     """
 
     verdict: Verdict

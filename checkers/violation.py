@@ -32,15 +32,16 @@ class Violation:
 
     - `blocked` is the first operation, by return time, that cannot be linearized.
     - `prefix` is a non-linearizable prefix: every operation called before `blocked` returned, with pending operations
-      marked as indeterminate. It is the shortest one, unless the history is very long or the budget ran out.
-    - `states` are all the states that were possible just before that return; empty if they were not computed.
-    - `window` is the counterexample: a subset of the prefix that the model `judge` rejects by itself. `shortest` is
-      true if no further deletion leaves a counterexample.
+      marked as indeterminate. It is the shortest such prefix, unless the history is very long or the budget ran out.
+    - `states` are all the states that were possible just before `blocked` returned; empty if they were not computed.
+    - `window` is the counterexample: a subset of `prefix` that is non-linearizable on its own.
+    - `judge` is the model that rejects `window`: either the model that was checked, or a weaker variant of it.
+    - `shortest` is true if `window` cannot be reduced further by deleting operations.
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
     - `span` is the time span of the whole run.
-    - `anomaly` is the kind of violation, if known.
-    - `label` is the kind of violation that the end of `sentence` names, if any, such as a stale read. It may be only
-      the checking algorithm's first guess.
+    - `anomaly` is the kind of violation, such as a stale read, if known.
+    - `label` is the kind of violation that is named at the end of `sentence`, if any. Prefer `anomaly`, because `label`
+      may be only the engine's first guess.
     - `source` holds the history and the model that were checked, so that a caller can search for further violations.
     """
 
@@ -59,7 +60,7 @@ class Violation:
 
     @property
     def rows(self) -> list[Operation]:
-        """The counterexample in call order. If it is long, only its first and last operations and `blocked`."""
+        """The counterexample in call order. If it has over 100 operations: the first 50, `blocked` and the last 50."""
         ordered = sorted(self.window, key=lambda op: op.call_rank)
         if len(ordered) <= MAX_ROWS:
             return ordered

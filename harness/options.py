@@ -136,7 +136,10 @@ def _validate_tuning(text: str) -> None:
 REAL_ENVIRONMENTS: Final = ("docker", "local", "ssh")
 
 
-_HOSTS_HELP: Final = "The hosts: a file, or n1=user@host:port,...; with attach, n1=container:NAME,..."
+_HOSTS_HELP: Final = (
+    "The hosts, as a file or a comma-separated list. "
+    "An entry is n1=user@host:port for ssh, or n1=container:NAME for attach"
+)
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,7 +169,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     clock: Annotated[
         Word,
         Option(
-            "How clock faults work (node skews the wall clock; monotonic also changes the monotonic clock's rate)",
+            "How clock faults work. With node, they skew the wall clock. With monotonic, they also change the rate of "
+            "the monotonic clock. With libfaketime, that library shifts the wall clock. Choices",
             axis=True,
             environments=REAL_ENVIRONMENTS,
             choices=CLOCKS,
@@ -219,7 +223,7 @@ class Options(Settings, frozen=True, kw_only=True):
     concurrency: Annotated[
         str | int,
         Option(
-            "Number of client workers, such as 10, or 4n for four per node; 2n is raised to six on small clusters",
+            "Number of client workers, such as 10, or 4n for four per node; 2n always gives at least six",
             axis=True,
             parse=parse_concurrency,
         ),
@@ -236,7 +240,7 @@ class Options(Settings, frozen=True, kw_only=True):
     interval: Annotated[
         float,
         Option(
-            "Pace of the faults, in seconds: each kind of fault begins about every 0.5 to 2 intervals",
+            "Pace of the faults, in seconds. With 10, each fault recurs about every 5 to 20 s, depending on its kind",
             axis=True,
             minimum=MIN_INTERVAL_S,
             maximum=MAX_SECONDS,

@@ -22,7 +22,10 @@ PAUSE_S = 0.05
 
 
 class OperationError(Exception):
-    """An operation did not succeed. `code` is one of the error codes in docs/raft.md."""
+    """An operation did not succeed. `code` is one of the error codes in docs/raft.md.
+
+    `reply` is the node's reply, or None if there was none.
+    """
 
     def __init__(self, code: str, reply: Reply | None = None, message: str | None = None) -> None:
         super().__init__(message or (reply and reply.message) or ERRORS[code].sentence)
@@ -31,7 +34,10 @@ class OperationError(Exception):
 
 
 class OperationFailedError(OperationError):
-    """The operation did not happen and never will. After a cas, `reply` has the actual value."""
+    """The operation did not happen and never will.
+
+    If a cas did not match, `reply.value` is the value that the register held.
+    """
 
 
 class OperationUnknownError(OperationError):
@@ -39,7 +45,12 @@ class OperationUnknownError(OperationError):
 
 
 class Client:
-    """One client of a cluster. `addresses` maps nodes to (host, port)."""
+    """One client of a cluster.
+
+    - `addresses` maps the name of each node to its (host, port).
+    - `timeout_s` is how long the client keeps retrying one operation.
+    - `attempt_s` is how long one attempt waits for a connection, and then for a reply.
+    """
 
     def __init__(self, addresses: Mapping[str, Address], timeout_s: float = 5.0, attempt_s: float = 1.0) -> None:
         self._addresses = dict(addresses)
@@ -68,13 +79,17 @@ class Client:
     # Operations; all raise OperationFailedError or OperationUnknownError
 
     async def open_session(self) -> int:
-        """Open a session and return its number. All later writes of this client belong to that session."""
+        """Open a session and return its number. All later writes of this client belong to that session.
+
+        A session numbers its writes, so the client can safely retry a write whose outcome is unknown. Without a
+        session, such a write raises `OperationUnknownError` at once.
+        """
         reply = await self._call(Request(0, "open_session"), safe=True)
         self._session, self._sequence = reply.session, 0
         return reply.session or 0
 
     async def read(self, key: str) -> tuple[object, int]:
-        """Return (value, version)."""
+        """Return the value and the version of the register `key`."""
         reply = await self._call(Request(0, "read", key), safe=True)
         return reply.value, reply.version
 
@@ -110,7 +125,7 @@ class Client:
         return msgspec.convert(reply.value, list[str])
 
     async def status(self, node: str) -> Status:
-        """Return the status of one node."""
+        """Return the status of one node, with fields such as its `role`, `term`, `leader` and `commit` index."""
         await self._move_to(node)
         answer = await self._exchange(StatusRequest(self._new_id()))
         assert isinstance(answer, Status)

@@ -34,10 +34,14 @@ _call_rank = attrgetter("call_rank")
 class History:
     """A well-formed history: operations in the order in which they were called.
 
-    Every call and every return has a distinct rank, which is its position in the order of all calls and returns.
+    Create a history with `History.of_events` or `History.of_operations`, which raise HistoryError for malformed input.
+    Nemesis events are dropped. The constructor and its `columns` argument are internal.
 
-    Create it with `History.of_events` or `History.of_operations`, which raise HistoryError for malformed input. Nemesis
-    events are dropped.
+    The history puts all calls and returns in one order. Each operation stores its two positions in that order as
+    `call_rank` and `return_rank`.
+
+    `source` is the history's name in messages, such as a file name. `note` holds a warning if the recorded times run
+    backwards.
     """
 
     def __init__(
@@ -50,9 +54,9 @@ class History:
 
     @classmethod
     def of_events(cls, events: Iterable[Event], source: str = "history") -> "History":
-        """Return the history of these events, ordered by their indexes if each has one.
+        """Return the history of these events, sorted by `index`. If any event lacks one, the given order is kept.
 
-        `source` names the history in messages, which refer to the first event as line 1.
+        `source` is the history's name in messages. Messages count the events like lines of a file, starting at 1.
         """
         return cls.of_numbered_events(zip(count(1), events), source)
 
@@ -79,8 +83,8 @@ class History:
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
         """Return the history of these operations, ordered by their call and return times. O(n log n).
 
-        The `call_rank` and `return_rank` of operations with times are ignored. Operations without times must come from
-        another history, whose order they keep.
+        If the operations have times, their `call_rank` and `return_rank` are ignored. If they have no times, they must
+        come from another `History`, and they keep the order that they had there.
         """
         operations = list(operations)
         if any(map(_lacks_a_time, operations)) and _has_distinct_ranks(operations):
@@ -98,9 +102,7 @@ class History:
 
     @property
     def has_real_time(self) -> bool:
-        """Whether the history shows if one operation returned before another was called. That needs recorded
-        invocations.
-        """
+        """Whether the real-time order of the operations is known. False if only completions were recorded."""
         return not (self.operations and self.operations[0].call_inferred)
 
     @property
@@ -127,7 +129,10 @@ class History:
             yield from map(KeySplit(self).part, range(len(self.columns.keys)))
 
     def prefix(self, last: int) -> "History":
-        """Return the history up to the return of operation number `last`. Pending operations become indeterminate."""
+        """Return the history up to the return of `operations[last]`.
+
+        Operations that are pending at that moment become indeterminate.
+        """
         operations = materialize_if_short(prefix_operations(self.operations, self.operations[last].return_rank))
         return History(operations, self.source, self.columns.prefix(operations, ~last))
 

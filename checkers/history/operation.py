@@ -35,11 +35,19 @@ class HistoryError(ValueError):
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One line of a history. `time` is in nanoseconds since the start. Unset fields are not written.
+    """The invocation or the completion of an operation: one line of a history file.
 
-    A missing index or time is -1, as in Jepsen's histories; None means the same. The `value` of an "ok" event is the
-    result or, if there is none, a copy of the argument. `replied` marks the value as a real result, even if it equals
-    the argument.
+    - `index` is the event's position in the history, and `time` is in nanoseconds since the start. A missing index or
+      time is None or, as in Jepsen's histories, -1.
+    - `f` is the name of the operation, such as "read".
+    - `value` is the argument in an invocation, and the result in an "ok" event. If there is no result, the "ok" event
+      repeats the argument.
+    - `replied=True` says that `value` is a real result, even if it equals the argument.
+    - `error` says why the operation did not succeed.
+    - `version` is the register's version, if the reply had one.
+    - `actual` is the value that a failed cas found in the register.
+
+    Fields that are `UNSET` are not written to the file.
     """
 
     index: int = MISSING
@@ -58,18 +66,24 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_defaults=True):
     """An invocation and its outcome.
 
-    `value` is the argument and `result` the return value. `status` is "ok", "fail" (it certainly had no effect, though
-    it may have observed the value `actual`) or "info" (indeterminate). `echoed` means that the result only repeats the
-    argument, which in some formats stands for no result.
+    - `f` is the name of the operation, `value` its argument, and `result` its return value.
+    - `status` is "ok", "fail" (the operation certainly had no effect) or "info" (indeterminate).
+    - `version` is the register's version, if the reply had one.
+    - `actual` is the value that a failed operation observed, such as the value that made a cas fail.
+    - `echoed` means that `result` only repeats the argument. Some file formats record "no result" in this way.
 
     Times may be in any unit. An operation with a `call_time` but no `return_time` never returned, and is treated as
     "info" regardless of its status. Both times are None if the history was recorded without times.
 
-    `call_rank` and `return_rank` are positions in the order of all calls and returns of the history. `line`,
-    `return_line`, `call_index` and `return_index` are the line numbers and indexes of the two recorded events.
-    `recorded_as` is the operation's original name if it was translated for the model: a `delete` is checked as a write
-    of null. `call_inferred` means that the file had only completions, so ranks give the order within each process, but
-    not real time.
+    splitbrain fills in the following fields when it builds a history, so you need not pass them:
+
+    - `call_rank` and `return_rank` are positions in the order of all calls and returns of the history.
+    - `call_index` and `return_index` are the indexes of the invocation and the completion. `line` and `return_line` are
+      their line numbers.
+    - `recorded_as` is the operation's original name, if the operation was translated for the model. For example, a
+      `delete` is checked as a write of null.
+    - `call_inferred` means that the file had only completions. The ranks then give the order within each process, but
+      not the real-time order.
     """
 
     f: str

@@ -30,7 +30,10 @@ END = NEVER - 1
 def unfinished(result: Result, model: Model | str, meter: Meter | None = None) -> Iterator[tuple[Operation, Effect]]:
     """Yield each indeterminate operation of a valid result, and whether it must, may or cannot have taken effect.
 
-    The operations are grouped by key, in call order. The answer is "undecided" if the budget of `meter` runs out.
+    `result` is what `check` returned for `model`. The operations are grouped by key, in call order.
+
+    The answer is "undecided" if deciding takes too much work. You can ignore `meter`, with which the harness limits
+    that work to what is left of its budget.
     """
     model, meter = wrap_model(get(model) if isinstance(model, str) else model), meter or Meter(Budget())
     for part in result.keys or (result,):

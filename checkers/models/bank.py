@@ -29,10 +29,13 @@ class Amount(Fraction):
 
 
 def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
-    """Return a bank with `transfer`, and `read` of all balances: as a map, a list, or a list of [account, balance].
+    """Return a bank with the operations `transfer` and `read`.
 
-    `initial` is the total, or all balances. By default, the first read determines the total. No balance may be
-    negative, unless `overdrafts` is true.
+    A read returns all balances: as a map from accounts to balances, a list of balances, or a list of [account, balance]
+    pairs.
+
+    `initial` is either the total amount of money or the balances of all accounts. By default, the first read determines
+    the total. No balance may be negative, unless `overdrafts` is true.
     """
     start = freeze_initial("bank", initial)
     total = (

@@ -42,11 +42,14 @@ class SeveralModelsError(ModelError):
 def guess(operations: History | Iterable[Operation], *, counted: bool = False) -> str:
     """Return the name of the only model that fits the operations, or "register" if there are no operations.
 
-    Pass `counted` if versions are known to count updates from 0, as in runs of the harness. Raises ModelError, which
-    names the option to use, if several models fit or none does.
+    Pass `counted=True` if you know that each register's version starts at 0 and grows by 1 with each update.
 
-    If the first transaction that writes uses `append`, the model is `list-append`. If no model fits all the reads, some
-    of them may be corrupt, so the reads are grouped by the type of their result and each group is tried separately.
+    For transactions, the first one that writes decides: if it uses `append`, the model is `list-append`.
+
+    Corrupt reads can keep every model from fitting. So if no model fits, the function tries again with only the reads
+    that returned one type, such as integers, for each type in turn.
+
+    Raises ModelError if several models fit or none does. The message names the command-line option to use.
     """
     operations = operations if isinstance(operations, History) else list(operations)
     if has_appends(op.value or op.result for op in islice(operations, TRANSACTION_SAMPLE_SIZE)):

@@ -30,7 +30,10 @@ ANONYMOUS_OWNER = "anybody"
 
 
 def lock(initial: object = None) -> Model:
-    """Return a lock that is free, or held by the owner `initial`."""
+    """Return a lock whose `acquire` and `release` take the name of an owner. Only the holder may release it.
+
+    The lock starts free, unless `initial` names its holder.
+    """
     return Model(
         "lock",
         freeze_initial("lock", initial),
@@ -50,7 +53,10 @@ def _lock_step(holder: State, operation: Operation) -> State | Illegal:
 
 
 def reentrant_lock(initial: object = None) -> Model:
-    """Return a lock that its holder may acquire again. It is free, or held once by the owner `initial`."""
+    """Return a model like `lock`, except that the holder may acquire the lock again.
+
+    The lock starts free, unless `initial` names an owner, who then holds it once.
+    """
     holder = freeze_initial("reentrant-lock", initial)
     return Model(
         "reentrant-lock",

@@ -72,15 +72,15 @@ class Hints:
     """Names of operations that are legal in every state and lead to the same state from all of them: blind writes."""
 
     per_key: bool | None = None
-    """Whether each key is an independent copy of the model. This setting can change the verdict. If it is true, a
-    history is linearizable if and only if the operations on each key are (Herlihy and Wing's locality), and keys are
-    checked separately. None means True, unless the step reads `operation.key`: then its state may span all keys, so the
-    history is also checked as a whole.
+    """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
+    checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
+    locality). With False, all keys share one state. None acts as True, with one exception: if `step` reads
+    `operation.key`, the keys may share a state, so the history is checked both ways.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
-    """Returns whether an operation constrains or changes the state. The checker ignores all other operations, so this
-    function can change the verdict. By default, only failed operations are ignored.
+    """Returns whether an operation constrains or changes the state. The checker ignores an operation if the answer is
+    false, so this function can change the verdict. By default, only failed operations are ignored.
     """
 
     datatype: str = ""
@@ -92,16 +92,17 @@ class Hints:
     """The state is one value: `read` returns it, `write` sets it, and `cas` replaces it if it equals the old value."""
 
     versioned: bool = False
-    """The state is a pair of a value and the number of updates so far, which replies carry as their `version`."""
+    """The state is a pair (value, number of updates so far). Replies report that number as their `version`."""
 
     reads_change_state: bool = False
-    """Operations in `reads` may change the state, although an indeterminate read still constrains nothing. Use this if
-    a state stands for several possibilities and a read rules some of them out.
+    """Set this if a state stands for several possibilities, and a read rules some of them out. The operations in
+    `reads` may then change the state. An indeterminate read still constrains nothing.
     """
 
     appends: frozenset[str] = frozenset()
-    """Names of operations that append their value to a string. If there are any, the state is a string: `reads` return
-    all of it, `overwrites` replace it with their value, and only successful reads observe it.
+    """Names of operations that append their value to a string. Setting this hint declares that the state is a string.
+    The operations in `reads` must return the whole string, and those in `overwrites` must replace the string with their
+    value. Only successful reads may reveal anything about the string.
     """
 
     footprint: Callable[[Operation], Hashable] | None = None
@@ -110,7 +111,9 @@ class Hints:
     """
 
     commutes: Callable[[Operation], bool] | None = None
-    """Returns whether an operation is legal in every state and commutes with all others for which this is true."""
+    """Returns true for operations whose order does not matter, such as increments that return no total. Each such
+    operation must be legal in every state, and any two of them must commute.
+    """
 
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
     """Given all operations, returns a function that maps a state to a canonical form. Two states may have the same form
@@ -125,28 +128,30 @@ class Hints:
     """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Returns the values that an operation involves. The checker uses them to delete operations from a counterexample.
-    Values that occur in the same operation belong to the same group, and a linearizable history must stay linearizable
-    if all operations on one group are deleted. Return () for an operation that can always be deleted, and None for one
-    that must never be deleted.
+    """Returns the values that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. To make a
+    counterexample smaller, the checker deletes all operations on one value at once. Values that occur in the same
+    operation are deleted together. Such a deletion must never make a linearizable history non-linearizable. Return ()
+    for an operation that can always be deleted, and None for one that must never be deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
         default=None, compare=False
     )
-    """Given all relevant operations, returns a probable linearization, or None. It omits the indeterminate operations
-    that did not take effect. The checker replays the order before it accepts it.
+    """Given all operations that can affect the verdict, returns a guess at a linearization, or None. The guess leaves
+    out the indeterminate operations that did not take effect. The checker verifies the guess by replaying it.
     """
 
     projections: "Projections | None" = None
     """Simpler models of parts of the state. If a history is linearizable, so is its projection to each part."""
 
     with_gaps: "Model | None" = None
-    """A weaker model under which every subset of a linearizable history is linearizable."""
+    """A weaker model that tolerates missing operations, so that the checker may delete any operation from a
+    counterexample. If a history is linearizable, the weaker model must accept every subset of its operations.
+    """
 
     relaxed: "Model | None" = field(default=None, compare=False)
-    """A weaker model in which an update does not depend on the state that it replaces. Every history that the weaker
-    model rejects, this model rejects too.
+    """A weaker model in which an update does not depend on the previous state: for example, a cas may succeed whatever
+    the register holds. The weaker model must accept every history that the original model accepts.
     """
 
     find_anomaly: Callable[[Sequence[Operation]], "Anomaly | None"] | None = field(default=None, compare=False)
@@ -167,7 +172,7 @@ class Model(Hints):
     initial: State
     step: Step
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
-    """Set by `projected`: the name of the projection, in a tuple."""
+    """`(name,)` if this model was returned by `Model.projected(name)`, and otherwise empty. Do not set it yourself."""
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
     """The model as first constructed. `dataclasses.replace` copies this field, which lets `validating_wrapper`
     detect inherited hints that may not hold for the modified model.
@@ -218,7 +223,10 @@ class Model(Hints):
         return self.observes(operation) and not (operation.status == "info" and operation.f in self.reads)
 
     def projected(self, name: Hashable) -> "Model":
-        """Return the model of the projection `name`, adapted to accept the operations of this model."""
+        """Return a model that takes the same operations as this one, but checks only one part of the state.
+
+        `name` is one of the parts that `projections` defines.
+        """
         assert self.projections is not None, "only models with projections are projected"
         project, simpler = self.projections.project, self.projections.model(name)
 
@@ -272,11 +280,12 @@ FUNCTION_FIELDS = (
 
 
 class Projections(NamedTuple):
-    """Named parts of a state, each with a simpler model.
+    """Divides a model's state into named parts, such as the elements of a set, each with a simpler model.
 
-    - names: returns the parts that an operation reads or changes.
-    - model: returns the model of a part.
-    - project: translates an operation for the model of a part, or returns None if it does not involve that part.
+    - `names(operation)` returns the names of the parts that the operation reads or changes.
+    - `model(name)` returns the model of a part.
+    - `project(name, operation)` translates the operation into an operation of that part's model. It returns None if the
+      operation does not involve the part.
     """
 
     names: Callable[[Operation], Iterable[Hashable]]
@@ -287,10 +296,15 @@ class Projections(NamedTuple):
 class Anomaly(NamedTuple):
     """A few operations that contradict each other, with an explanation.
 
-    `core` holds the operations, and `blocked` is the one that completes the contradiction. If `sentence` begins with a
-    space or a comma, it continues a description of `blocked`: `process 3 read 2` + ` after process 1 wrote 5`. If the
-    contradiction concerns only one part of the state (see `Projections`), `projection` is a 1-tuple with that part's
-    name; otherwise it is empty. `relaxed` is true if even the weaker model `Model.relaxed` rejects the operations.
+    A model's `find_anomaly` function returns this type.
+
+    - `core` holds the operations.
+    - `blocked` is the operation in `core` that completes the contradiction.
+    - `sentence` is the explanation. If it begins with a space or a comma, it is appended to a description of `blocked`.
+      For example, " after process 1 wrote 5" gives "process 3 read 2 after process 1 wrote 5".
+    - `projection` is `(name,)` if the contradiction concerns only the part of the state with that name (see
+      `Projections`). Otherwise it is empty.
+    - `relaxed` is true if even the weaker model `Model.relaxed` rejects the operations.
     """
 
     core: tuple[Operation, ...]
@@ -300,7 +314,10 @@ class Anomaly(NamedTuple):
     relaxed: bool = False
 
     def judge(self, model: Model) -> Model:
-        """Return the variant of `model` that rejects `core` without any other operations."""
+        """Return the model with which the checker confirms that the operations in `core` contradict each other.
+
+        This is `model` itself, unless the field `projection` or `relaxed` selects a projected or relaxed variant.
+        """
         rejecting = model.projected(self.projection[0]) if self.projection else model
         return rejecting.relaxed or rejecting if self.relaxed else rejecting
 

@@ -54,10 +54,14 @@ class MicroOp(NamedTuple):
 
 
 def multi_register(initial: object = None) -> Model:
-    """Return several registers: `read` and `write` of [[name, value], ...], `txn` of [[r or w, name, value], ...].
+    """Return a model of several named registers, in which one operation can access many registers.
 
-    The result of a read lists the registers that it read. A register that was never written holds its value in
-    `initial`, or null. `initial`, reads and writes may use a map of names to values instead of a list of pairs.
+    - `write` takes a list of [name, value] pairs, such as `[["x", 1], ["y", 2]]`.
+    - `read` returns such pairs for the registers that it read.
+    - `txn` takes a list of reads and writes, such as `[["r", "x", 1], ["w", "y", 2]]`.
+
+    `initial` gives the starting values, also as pairs. Any other register starts as null. A map such as `{"x": 1}` may
+    replace any list of pairs.
     """
     pairs = [*initial.items()] if isinstance(initial, Mapping) else [] if initial is None else initial
     frozen = freeze_initial("multi-register", pairs)

@@ -20,10 +20,15 @@ def nondeterministic(
     reads: Iterable[str] = frozenset(),
     per_key: bool | None = None,
 ) -> Model:
-    """Return a model whose `steps` return every state that may follow, or none if the operation is illegal.
+    """Return a model in which an operation may lead to any of several states.
 
-    Its state is the set of all states that it may be in (the subset construction), so that every engine can check it. A
-    read can therefore change the state, by ruling some out. An indeterminate operation in `reads` constrains nothing.
+    - `initial` lists the possible initial states.
+    - `steps(state, operation)` returns every state that may follow, or no states if the operation is illegal.
+    - `reads` names the read-only operations. An indeterminate read constrains nothing.
+    - `per_key` is the same as `Model.per_key`.
+
+    The returned model is deterministic, so that every engine can check it: its state is the set of all states that are
+    still possible (the subset construction). Even a read can change that set, by ruling some states out.
     """
     start = _validate_initial_states(name, initial)
     return Model(

@@ -51,7 +51,10 @@ def revision_register(initial: object = None) -> Model:
 
 
 def may_be_counts(operations: Iterable[Operation]) -> bool:
-    """Return whether the versions could be update counts: none exceeds the number of updates of its key."""
+    """Return whether the versions in the replies could be counts of updates.
+
+    That is the case unless a key has a version greater than the number of updates of that key.
+    """
     update_counts: Counter[Key] = Counter()
     highest: dict[Key, int] = {}
     for op in interruptible(operations):

@@ -16,7 +16,11 @@ RELAXED_NAME = "cas-register whose cas need not match"
 
 
 def saw_mismatch(operation: Operation) -> bool:
-    """The `observes` function of cas registers: false for failed operations, except a cas that reported a mismatch."""
+    """Return false if the operation failed without revealing anything about the register, and otherwise true.
+
+    The only failure that reveals something is a cas that reported a mismatch. Cas registers use this function as their
+    `Model.observes`.
+    """
     if operation.status != "fail":
         return True
     return operation.f == "cas" and (operation.actual is not UNSET or operation.error == "mismatch")
@@ -81,7 +85,8 @@ def cas_register(initial: object = None) -> Model:
 def versioned_register(initial: object = None) -> Model:
     """Return a cas register whose state is (value, version). Each successful write or cas adds 1 to the version.
 
-    A reply carries the version after the operation. Where it has none, the version is not compared.
+    A reply reports the version that the register had after the operation. If a reply has no version, only its value is
+    checked.
     """
     start = freeze_initial("versioned-register", initial), 0
     return Model(

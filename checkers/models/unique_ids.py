@@ -9,7 +9,10 @@ from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, S
 
 
 def unique_ids(initial: object = None) -> Model:
-    """Return an ID generator. `initial` lists the identifiers that were issued before the history began."""
+    """Return an ID generator, whose operation `generate` never returns the same identifier twice.
+
+    `initial` lists the identifiers that were issued before the history began.
+    """
     before = frozenset(as_items(freeze_initial("unique-ids", initial)))
     return Model(
         "unique-ids",

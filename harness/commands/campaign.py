@@ -65,7 +65,10 @@ class PlanOptions:
     memory: Annotated[int | None, Flag(help="Address space limit per run, in megabytes.")] = None
     keep: Annotated[
         str | None,
-        Flag(help="How many valid runs keep their histories and logs: all, a number, or failures (no valid run does)."),
+        Flag(
+            help="How many valid runs keep their histories and logs: all, or a number. "
+            "With the value failures, no valid run keeps them."
+        ),
     ] = None
     disk: Annotated[
         float | None,
@@ -76,7 +79,10 @@ class PlanOptions:
     ] = None
     shrink_wall: Annotated[
         float | None,
-        Flag(help="Total seconds for shrinking new failures on real nodes. The built-in Raft uses --shrink-budget."),
+        Flag(
+            help="Total seconds for shrinking new failures on real nodes. "
+            "Failures of the built-in Raft are shrunk in the simulator, within --shrink-budget."
+        ),
     ] = None
     name: Annotated[str | None, Flag(help="The name of the plan and its campaigns.")] = None
 
@@ -118,9 +124,11 @@ def campaign_command(
 ) -> None:
     """Run every combination of options with every seed. A run that crashes or hangs does not affect the others.
 
-    The options of `splitbrain run` accept comma-separated values here; for --nemesis and --tuning, repeat the flag
-    instead. Exits with 0 if all runs are valid, 1 if any is invalid, 2 if any is unknown. With --gate, the exit code is
-    that of `splitbrain gate` for this campaign.
+    To vary an option of `splitbrain run`, give several values separated by commas, as in `--nodes 3,5`. The values of
+    --nemesis and --tuning contain commas themselves, so repeat those flags instead.
+
+    Exits with 0 if all runs are valid, 1 if any is invalid, 2 if any is unknown. With --gate, the exit code is that of
+    `splitbrain gate` for this campaign.
     """
     if schema:
         _print_schema()

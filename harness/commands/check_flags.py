@@ -38,7 +38,13 @@ class CheckFlags:
     ] = None
     negative_balances: Annotated[bool, Flag(help="Let the accounts of a bank be overdrawn.")] = False
     form: Annotated[str, Flag("--format", "jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")] = AUTO
-    init: Annotated[str, Flag(help="Initial value as JSON or EDN, a map from keys to values, or unknown.")] = "null"
+    init: Annotated[
+        str,
+        Flag(
+            help="The initial value of every key, as JSON or EDN. A map gives each key its own value. "
+            "The word unknown allows any initial value."
+        ),
+    ] = "null"
     failed_cas: Annotated[
         str,
         Flag(
@@ -60,12 +66,13 @@ class CheckFlags:
         Several,
         Flag(
             "--field",
-            "What a log field means, as ROLE=FIELD: result=got, f=Input.Op, key=bucket,name or cas=old,new.",
+            "What a field of your log means, as ROLE=FIELD: result=got says that the field got holds the result. "
+            "Other examples: f=Input.Op (a nested field); key=bucket,name and cas=old,new (two fields each).",
         ),
     ] = None
-    renames: Annotated[Several, Flag("--rename", "Rename an operation or an outcome: fetch=read, 0=get, no=fail.")] = (
-        None
-    )
+    renames: Annotated[
+        Several, Flag("--rename", "Rename an operation or an outcome, as OLD=NEW: fetch=read, 0=get, no=fail.")
+    ] = None
     results: Annotated[
         Several, Flag("--result", "Say what an update returns: put=previous means that put returns the previous value.")
     ] = None
@@ -74,9 +81,14 @@ class CheckFlags:
     strict: Annotated[
         bool, Flag(help="Reject a log with a field whose meaning is unknown, unless --ignore lists that field.")
     ] = False
-    numbers: Annotated[str, Flag(help="numeric or text: how to compare CSV cells such as 1.1 and 1.10.")] = AUTO
+    numbers: Annotated[
+        str, Flag(help="How to compare numbers in CSV cells: numeric (1.1 equals 1.10) or text (they differ).")
+    ] = AUTO
     time_zone: Annotated[str | None, Flag(help="The zone of dates that have none, such as UTC or +02:00.")] = None
-    mapping: Annotated[Path | None, Flag(help="A TOML or JSON file with options such as field and rename.")] = None
+    mapping: Annotated[
+        Path | None,
+        Flag(help="A TOML or JSON file that holds options for reading your log, such as --field and --rename."),
+    ] = None
     engine: Annotated[
         str, Flag(help="The algorithm that checks linearizability: auto, register, search or reference.")
     ] = AUTO
@@ -85,7 +97,9 @@ class CheckFlags:
     max_line: Annotated[int, Flag(help="Maximum length of a line, in bytes.")] = DEFAULT_LIMITS.line_bytes
     max_nesting: Annotated[int, Flag(help="Maximum nesting depth of a value.")] = DEFAULT_LIMITS.nesting
     max_ratio: Annotated[int, Flag(help="Maximum compression ratio of a file.")] = DEFAULT_LIMITS.ratio
-    all_keys: Annotated[bool, Flag("--all", "Check every key; show every anomaly.")] = False
+    all_keys: Annotated[
+        bool, Flag("--all", "Do not stop at the first violation: check every key, and show every anomaly.")
+    ] = False
     explain: Annotated[bool, Flag(help="Say which indeterminate operations must have taken effect.")] = False
     no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False
     linearization: Annotated[bool, Flag(help="List the operations of a valid history in a legal order.")] = False

@@ -53,15 +53,17 @@ def export_command(
     ] = False,
     system: Annotated[
         str | None,
-        Flag(help="The custom adapter, if the test starts it. For safety, code named in the artefact is not run."),
+        Flag(help="The custom adapter, if the test needs it. For safety, code named only in the artefact is not run."),
     ] = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
 ) -> None:
     """Export a run as a pytest regression test.
 
-    The test of a simulated run repeats the run from its seed. The test of a run on real nodes checks the recorded
-    counterexample. With --live, it starts the system instead, and fails until the bug is fixed.
+    For a simulated run, the test repeats the run from its seed.
+
+    For a run on real nodes, the test by default only checks the recorded counterexample. With --live, the test starts
+    the system and injects the faults again, so it fails until the bug is fixed.
     """
     artefact, hints = read_artefact(path), []
     recorded = validate_test(artefact.definition)

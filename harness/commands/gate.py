@@ -23,7 +23,9 @@ def gate_command(
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the decision, as a JSON object.")] = False,
 ) -> None:
-    """Decide whether a campaign passes: exit with 0 if it does, 1 if a check fails, 2 if evidence is missing.
+    """Decide whether a campaign passes, for use in CI.
+
+    Exits with 0 if the campaign passes, 1 if it fails a check of the gate, 2 if its runs prove too little to decide.
 
     If CAMPAIGN is the name or the file of a plan, the newest campaign of that plan is used. That campaign must have
     tested what the plan specifies. To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.

@@ -48,8 +48,8 @@ class GateOptions:
     faults: Annotated[
         int | None,
         Flag(
-            help="The minimum number of faults of each type that are shown to have taken effect, "
-            "per combination of options."
+            help="In each combination of options, at least this many faults of each type "
+            "must have evidence that they took effect."
         ),
     ] = None
     operations: Annotated[int | None, Flag(help="The minimum number of operations that got a reply.")] = None

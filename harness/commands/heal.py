@@ -12,7 +12,8 @@ from splitbrain.harness.heal import heal, heal_unrecorded
 def heal_command() -> None:
     """Undo the faults and remove the resources of runs whose harness was killed. Touches nothing else.
 
-    Exits with 0 if nothing is left, or 2 if something could not be reached; the next run then retries automatically.
+    Exits with 0 if everything was cleaned up, or 2 if something, such as a host, could not be reached. In that case,
+    the next run retries the cleanup automatically.
     """
     terminal, lines = Terminal(), list[str]()
 

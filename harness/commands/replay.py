@@ -55,7 +55,7 @@ def replay_command(
     *,
     path: Annotated[Path, Argument(metavar="FILE|RUN", help="An artefact.json, or the directory of a run.")],
     times: Annotated[
-        int, Flag(min=1, max=1_000_000, help="Number of replays; in the simulator, each with the next seed.")
+        int, Flag(min=1, max=1_000_000, help="Number of replays. In the simulator, they use consecutive seeds.")
     ] = 1,
     env: Annotated[str | None, Flag(help="Override the recorded environment: auto, docker, local or sim.")] = None,
     aim_anew: Annotated[
@@ -64,7 +64,7 @@ def replay_command(
     fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False,
     bisect: Annotated[bool, Flag("--bisect", help="Exit codes for git bisect run: 0 good, 1 bad, 125 skip.")] = False,
     system: Annotated[
-        str | None, Flag(help="The custom adapter, if any. For safety, code named in the artefact is not run.")
+        str | None, Flag(help="The custom adapter, if any. For safety, code named only in the artefact is not run.")
     ] = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[
@@ -75,11 +75,17 @@ def replay_command(
 ) -> None:
     """Re-run a recorded test and report whether the failure reproduces.
 
-    In the simulator, the run is repeated exactly and its digest must match. On real nodes, or in another environment,
-    the recorded faults are injected at the same times into the same nodes, and failures are counted. A scenario is
-    played again. Exits with 0 if
-    valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 if this version or
-    machine cannot run the test, and with 254 only if the file is not an artefact.
+    A run that was recorded in the simulator, and is replayed there, repeats exactly. If the digest of the replay
+    differs from the recorded digest, the replay has diverged.
+
+    If the recording or the replay uses real nodes, only the faults are repeated, so the failure may not recur. Use
+    --times to replay several times and count how many replays fail.
+
+    In both cases, faults are injected at the recorded times into the recorded nodes. The exception is a run that used a
+    scenario: its replay follows the steps of that scenario instead.
+
+    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 if this
+    version or machine cannot run the test, and with 254 only if the file is not an artefact.
     """
     terminal = Terminal(json)
     try:

@@ -44,8 +44,11 @@ def report_command(
 ) -> None:
     """Write an HTML report of a run: the counterexample, all operations, latency, throughput, nodes and faults.
 
-    The report of a campaign shows its failures, the verdicts by option, and the changes since the previous campaign.
-    A history file is checked with the options of `splitbrain check`, by default for at most two minutes.
+    For a campaign, the report shows the failures, the verdicts for each value of an option, and the changes since the
+    previous campaign.
+
+    For a history file, the command first checks the history, and accepts the options of `splitbrain check`. By default,
+    that check is limited to two minutes.
     """
     from splitbrain.harness.report.page.build_report import find_history_file
 

@@ -27,7 +27,7 @@ def run_command(
     *,
     scenario: Annotated[
         Path | None,
-        Flag(metavar="FILE", help="Repeat the steps in this file until a round fails, instead of random faults."),
+        Flag(metavar="FILE", help="Instead of random faults, repeat the scenario in this file until a round fails."),
     ] = None,
     seed: Annotated[int | None, Flag(help="The random seed; chosen at random by default.")] = None,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),

@@ -39,11 +39,11 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     directory: str
     python: str = "python3"
     member: str = ""
-    """The name of the cluster member that runs there, if it has replaced the original member."""
+    """The name of the node's new member, after a membership change has replaced the original one. Otherwise empty."""
 
     @property
     def probe_port(self) -> int:
-        """The UDP port on which the node's agent receives probes from the other nodes, whatever the system."""
+        """The UDP port on which the node's agent receives test packets from other nodes. Only the harness uses it."""
         return SERVICE_PORT + 1
 
     @property
@@ -92,11 +92,13 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     ) -> CompletedProcess[str]:
         """Run a command on the node, wait for it, and return its exit status and output.
 
-        A single string is a shell command line. A list, or several arguments, is a program with its arguments. The
-        command starts in `directory` with the adapter's `variables`, and reads `input` from stdin.
+        A single string is a shell command line. A list, or several arguments, is a program with its arguments.
 
-        Raises `subprocess.TimeoutExpired` after killing a command that outlasts `timeout_s`. With `check`, raises
-        `subprocess.CalledProcessError` if the exit status is not 0.
+        The command starts in the node's `directory`, with the environment variables from `System.variables`. `input` is
+        sent to its stdin.
+
+        If the command takes longer than `timeout_s`, it is killed and `subprocess.TimeoutExpired` is raised. If `check`
+        is true, an exit status other than 0 raises `subprocess.CalledProcessError`.
         """
         from splitbrain.harness.environments.command_errors import CommandFailed
 

@@ -34,9 +34,13 @@ Step = tuple[Answer, "Generator"]
 class Generator(Protocol):
     """An immutable value that decides which operation to invoke next, on which thread and when.
 
-    If `next` answers `Later(time_ns)`, it is called again at that time. If it answers PENDING, it is called again only
-    after an event has occurred. A generator that waits for anything other than the clock must therefore return PENDING.
-    An exhausted generator may be asked again while operations are in flight, and must then return None again.
+    The harness calls `next` to ask for an operation. A generator that has no operation ready has three choices:
+
+    - Answer `Later(time_ns)`, to be asked again at that time.
+    - Answer PENDING, to be asked again after the next invocation or completion. A generator must use PENDING if it
+      waits for anything other than the clock.
+    - Return None, to say that it is exhausted. The harness may ask again while operations are in flight, and the
+      generator must then return None again.
     """
 
     def next(self, context: Context) -> Step | None:
@@ -164,7 +168,7 @@ class FlipFlop(_Stateless, frozen=True):
 
 
 class Mix(Struct, frozen=True):
-    """Operations from all generators at random, with equal probability (Jepsen `mix`)."""
+    """Takes each operation from one of the generators, chosen at random with equal probability (Jepsen `mix`)."""
 
     generators: tuple[Generator, ...]
 
@@ -266,7 +270,10 @@ class Limit(Struct, frozen=True):
 
 
 class TimeLimit(Struct, frozen=True):
-    """Runs the generator for `seconds`, measured from the first call of `next` (Jepsen `time-limit`)."""
+    """Runs the generator for `seconds`, measured from the first call of `next` (Jepsen `time-limit`).
+
+    `end_ns` is internal state; do not pass it.
+    """
 
     seconds: float
     generator: Generator
@@ -313,7 +320,10 @@ class Until(Struct, frozen=True):
 
 
 class After(Struct, frozen=True):
-    """Waits for `seconds` from the first call of `next`, like Jepsen's `sleep`, and then runs the generator."""
+    """Waits for `seconds` from the first call of `next`, like Jepsen's `sleep`, and then runs the generator.
+
+    `start_ns` is internal state; do not pass it.
+    """
 
     seconds: float
     generator: Generator
@@ -332,9 +342,13 @@ class After(Struct, frozen=True):
 class Stagger(Struct, frozen=True):
     """Spaces operations `seconds` apart on average, across all threads (Jepsen `stagger`).
 
-    Each gap is uniformly distributed between `least * seconds` and `(2 - least) * seconds`. With `least` 0 this is
-    Jepsen's `stagger`, and with 1 its `delay`. A fraction `together` of the operations follow their predecessor
-    immediately, to create contention.
+    Each gap is uniformly distributed between `least * seconds` and `(2 - least) * seconds`. So `least=0` behaves like
+    Jepsen's `stagger`, and `least=1` gives equal gaps, like Jepsen's `delay`.
+
+    `together` is the fraction of operations that follow the previous one without a gap, to create contention. The other
+    gaps grow to keep the average.
+
+    `next_ns` is internal state; do not pass it.
     """
 
     seconds: float
@@ -374,10 +388,14 @@ a limit, every outage would end in a burst.
 
 
 class OnThreads(Struct, frozen=True):
-    """Restricts a generator to some of the threads, and gives it a separate random stream.
+    """Runs `generator` only on the threads for which `choose(thread)` is true.
 
-    Events of other threads cannot change its answer, so they do not cause a waiting generator to be polled again or to
-    consume random numbers.
+    `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
+
+    The generator does not see the events of other threads. If it is waiting, those events do not wake it, so they do
+    not affect its random choices.
+
+    `chosen` and `waiting` are internal state; do not pass them.
     """
 
     stream: str
@@ -432,7 +450,7 @@ class Divided(Struct, frozen=True):
 
 
 class Reserve(_Stateless, frozen=True):
-    """One generator on the first `count` threads, another on the rest (Jepsen `reserve`)."""
+    """Runs `reserved` on the first `count` threads, and `others` on the remaining threads (Jepsen `reserve`)."""
 
     count: int
     reserved: Generator
@@ -444,14 +462,14 @@ class Reserve(_Stateless, frozen=True):
 
 
 class EachProcess(Struct, frozen=True):
-    """A copy of the generator for each process, all at the same time (Jepsen `each-process`).
+    """Gives each process its own copy of the generator, and runs the copies concurrently (Jepsen `each-process`).
 
     After an indeterminate (`info`) operation, the thread continues as a new process, with a new copy.
     """
 
     generator: Generator
     copies: Generators = ()
-    """Each thread's copy of the generator. Empty until `next` is first called."""
+    """Internal state: each thread's copy of the generator. Empty until `next` is first called."""
 
     def next(self, context: Context) -> Step | None:
         owners = tuple([(thread,) for thread in context.threads])
@@ -477,6 +495,8 @@ class PerKey(Struct, frozen=True):
 
     `make(key)` returns the generator for a key. When that generator is exhausted, its group moves to the next unused
     key. This corresponds to Jepsen's `independent/concurrent-generator`.
+
+    `groups`, `generators` and `next_key` are internal state; do not pass them.
     """
 
     group_size: int

@@ -18,7 +18,10 @@ Threads = tuple[Thread, ...]
 
 
 class Template(NamedTuple):
-    """An operation without its process and time."""
+    """An operation for a generator to invoke: its name `f`, its `key` and its argument `value`.
+
+    The generator adds the process and the time.
+    """
 
     f: str
     key: Key = None
@@ -50,11 +53,16 @@ _NO_PROCESSES: Final[Mapping[Thread, int]] = {}
 class Context(Struct, frozen=True):
     """The state of the test as a generator sees it. It is valid only during the call to which it is passed.
 
-    `workers` is the number of client workers. The generator may use `threads`, which have a fixed order, except those
-    that are `busy`. It must take random numbers from `random`. `streams` holds all random streams by name; they are
-    separate so that the nemesis never changes the clients' random choices. After an indeterminate operation, a thread
-    continues as a new process; `processes` maps each such thread to its current process. `index` is the index of the
-    next event.
+    - `time_ns` is the current time.
+    - `workers` is the number of client threads.
+    - `threads` are the threads that this generator may use, in a fixed order.
+    - `busy` are the threads that have an operation in progress, and so cannot start another.
+    - `random` is the only source of random numbers that the generator may use.
+    - `streams` holds all sources of random numbers, by name. The clients and the nemesis have separate sources, so that
+      the nemesis never changes the clients' random choices.
+    - `processes` maps a thread to its current process number, if that differs from the thread's own number. A thread
+      continues as a new process after each indeterminate operation.
+    - `index` is the index that the next event will have in the history.
     """
 
     time_ns: int
@@ -102,5 +110,8 @@ class Context(Struct, frozen=True):
 
 
 def thread_of(event: Event, workers: int) -> Thread:
-    """Return the thread of an event: the processes of one thread differ by multiples of the number of workers."""
+    """Return the thread on which an event occurred, given the number of client `workers`.
+
+    For a client, this is `event.process % workers`. With 5 workers, processes 2, 7 and 12 all belong to thread 2.
+    """
     return NEMESIS if isinstance(event.process, str) else event.process % workers

@@ -14,10 +14,13 @@ from splitbrain.harness.untrusted_files import Integer
 
 
 class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One operation of a test, due `time_ns` after the run began. It waits if its client is still busy then.
+    """One operation for `simulate(operations=...)`.
 
-    Clients are counted from 0 and assigned to the nodes in turn. `f`, `key` and `value` are those of the invocation in
-    the history; a transaction over several keys has no `key`.
+    The operation is invoked `time_ns` after the run began, or later if its client is still busy then.
+
+    `client` is the number of the client, counted from 0. Clients are assigned to the nodes round-robin.
+
+    `f`, `key` and `value` are those of the invocation in the history; a transaction over several keys has no `key`.
     """
 
     time_ns: Integer

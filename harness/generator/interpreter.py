@@ -26,8 +26,10 @@ CompletionType = Literal["ok", "fail", "info"]
 class Completion(Struct, frozen=True):
     """The outcome of an operation: `ok`, `fail` (it certainly did not take effect) or `info` (indeterminate).
 
-    If `value` is not set, the completion is recorded with the value of the invocation. `actual` is the value that made
-    a cas fail.
+    - `value` is the result. If it is not set, the recorded completion repeats the argument of the invocation.
+    - `version` is the register's version, if the reply had one.
+    - `error` says why the operation did not succeed.
+    - `actual` is the value that a failed cas found in the register.
     """
 
     type: CompletionType

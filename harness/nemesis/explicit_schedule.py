@@ -30,17 +30,20 @@ _MAX_OVERTIME_NS = 600_000_000_000
 class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """One fault of a schedule. Times are in nanoseconds since the start of the run.
 
-    Without `end_ns`, the fault lasts until the run ends.
+    - `fault` is the name of the fault, such as "kill".
+    - `end_ns` is None if the fault lasts until the run ends.
+    - `asked` holds the requested options, such as `{"target": "leader"}` for a kill or `{"shape": "bridge"}` for a
+      partition, including any numeric parameters.
+    - `resolved` describes what was actually injected, such as which nodes were affected. If it is None, the nodes are
+      chosen when the fault begins.
+    - `lasting` marks a persistent fault. Such a fault begins after all others have ended, and the cluster must recover
+      while the fault is still active.
 
-    `asked` describes the fault as it was requested: its variant, such as the shape of a partition or the target of a
-    kill, and any numeric parameters that were specified. `resolved` describes what was actually injected, such as which
-    nodes were affected. If it is None, the targets are chosen when the fault begins.
+    The last two fields describe the whole run. The harness sets them in the first `FaultWindow` of a recorded schedule,
+    such as `Run.schedule`. You can omit them from a schedule that you write.
 
-    A `lasting` (persistent) fault begins after all others have ended, and stays active while the cluster must recover.
-
-    Two fields describe the whole run, and are recorded in the first `FaultWindow` of a schedule. `overtime_ns` is how
-    long clients keep running after the time limit, if the run was extended to give its faults more time. `tuning` holds
-    the settings that `--nemesis all` chose at random; `Run.schedule` fills it in.
+    - `overtime_ns` is how long clients kept running after the time limit, to give the faults more time.
+    - `tuning` holds the system's settings, if `--nemesis all` chose them at random.
     """
 
     fault: str

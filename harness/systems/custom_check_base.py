@@ -35,9 +35,14 @@ class Check:
     ) -> bool | str | Awaitable[bool | str | None] | None:
         """Return None or True to pass. Return False or a message, or raise `AssertionError`, to fail.
 
-        Any other exception makes the verdict unknown. Called in a separate thread after the final reads, while the
-        nodes still run. `history` has the operations of the clients, and `logs` the text of each node's `node.log`, by
-        the node's name. If the cluster has not recovered, using `nodes` ends the check with an unknown verdict.
+        Any other exception makes the verdict unknown.
+
+        The harness calls this method in a separate thread after the final reads, while the nodes still run.
+
+        - `history` has the operations of the clients.
+        - `logs` maps each node's name to the text of its `node.log`.
+        - `nodes` has the location of each node. If the cluster has not recovered from the faults, using this argument
+          ends the check with an unknown verdict.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
 

@@ -48,6 +48,7 @@ class Fault:
     def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         """Undo the fault at `node`. The default does nothing, and the result is ignored.
 
-        It is called after every call of `start`, even one that failed, and is retried if it raises an exception.
+        The harness calls `stop` after every call of `start`, even one that failed. If `stop` raises an exception, the
+        harness calls it again.
         """
         return None

@@ -20,10 +20,13 @@ def assert_linearizable(
 ) -> None:
     """Raise AssertionError unless some order of the operations respects real time and satisfies the model.
 
-    The message shows a minimal counterexample, and why its marked operation cannot be linearized. The assertion also
-    fails if the verdict is unknown: if `seconds` did not suffice, or if no operation completed, since an empty
-    recording must not make a test pass. Raises HistoryError and ModelError for malformed input. The AssertionError
-    holds the violation in `splitbrain_violation`.
+    If the history is invalid, the error's message shows a minimal counterexample, marks the operation that cannot be
+    linearized, and says why. The error's attribute `splitbrain_violation` holds the violation.
+
+    An unknown verdict also fails the assertion. The verdict is unknown if the check takes longer than `seconds`. It is
+    also unknown if no operation completed, so that an empty recording cannot make a test pass.
+
+    Raises HistoryError or ModelError for malformed input.
     """
     __tracebackhide__ = True
     result = check(history, model, budget=Budget(seconds=seconds))

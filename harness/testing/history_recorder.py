@@ -43,9 +43,16 @@ _last_process: ContextVar[int] = ContextVar("splitbrain_process", default=0)
 class Recorder:
     """Records the operations of clients. Safe to use from any thread and from asyncio.
 
-    An exception of a type in `definite`, or `splitbrain.Definite`, proves that the operation did not take effect. Any
-    other exception makes the operation indeterminate, unless `reads` names it as a read-only operation. Exceptions are
-    always re-raised.
+    `definite` lists the exception types which prove that an operation did not take effect. `reads` lists the names of
+    the read-only operations.
+
+    When an operation raises an exception, the recorder records one of these outcomes and re-raises the exception:
+
+    - `fail`, if the exception is a `splitbrain.Definite` or has a type in `definite`.
+    - `fail`, if the operation's name is in `reads`, because a read cannot have changed anything.
+    - `info` (indeterminate) in all other cases.
+
+    A timeout proves nothing, so listing `OSError` or `TimeoutError` in `definite` does not make timeouts definite.
     """
 
     def __init__(
@@ -75,7 +82,8 @@ class Recorder:
     def operation(self, f: str, value: object = None, key: Key = None) -> RecordedCall:
         """Return a context manager that records its block as one operation.
 
-        If the operation returns a value, assign it to `call.result` inside the block `with ... as call`.
+        `f` is the name of the operation, and `value` its argument. If the operation has a result, assign the result
+        inside the block: `with recorder.operation("read") as call: call.result = client.read()`.
         """
         return RecordedCall(self, f, value, key)
 

@@ -48,8 +48,10 @@ def schedules(
 ) -> st.SearchStrategy[tuple[FaultWindow, ...]]:
     """Return schedules of up to `most` faults of these kinds, all beginning within the first `seconds` of a run.
 
-    Hypothesis shrinks a schedule towards fewer, earlier and shorter faults. Faults of one kind never overlap. Raises
-    ValueError for a fault that the simulator does not support for the `system`, which is named as for `simulate`.
+    Hypothesis shrinks a schedule towards fewer, earlier and shorter faults. Faults of one kind never overlap.
+
+    `system` takes the same values as `--system`. Raises ValueError if the simulator does not support one of the
+    `faults` for that system.
     """
     adapter = SYSTEMS.find(system)
     names = [*FAULTS, *list_adapter_faults(adapter)]
@@ -120,6 +122,11 @@ def linearizable_histories(
 ) -> st.SearchStrategy[list[Operation]]:
     """Return histories of one register, initially None, that are linearizable by construction.
 
+    - `processes` is the number of concurrent clients.
+    - `most` limits the length: a history has at most that many completed operations.
+    - `values` is the number of different values to write, starting at 1.
+    - `cas` says whether to include compare-and-set operations.
+
     Some operations never return, and may or may not have taken effect. At least one operation returns. Check the
     histories with the model `cas-register`, or with `register` if `cas` is false.
     """
@@ -129,7 +136,10 @@ def linearizable_histories(
 def histories(
     *, processes: int = 3, most: int = 20, values: int = 4, cas: bool = True
 ) -> st.SearchStrategy[list[Operation]]:
-    """Return histories in which reads and cas return arbitrary results, so that they may be linearizable or not."""
+    """Return histories in which reads and cas return arbitrary results, so that they may be linearizable or not.
+
+    The arguments are those of `linearizable_histories`.
+    """
     return _draw_history(processes, _build_steps_strategy(processes, most, values, cas), arbitrary_results=True)
 
 
