@@ -14,7 +14,7 @@ from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
 from splitbrain.checkers.api import check_source
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linearizability.check import has_completed_operation
+from splitbrain.checkers.linearizability.check_keys import has_completed_operation
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.validating_wrapper import wrap_model
 from splitbrain.checkers.result import Result, Verdict

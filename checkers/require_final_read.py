@@ -12,7 +12,7 @@ from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.linearizability.check import build_timeout_result
+from splitbrain.checkers.linearizability.check_keys import build_timeout_result
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.property_models import EVENTUAL, FINAL_READ
 from splitbrain.checkers.result import Result, Verdict

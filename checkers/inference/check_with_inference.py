@@ -21,7 +21,7 @@ from splitbrain.checkers.inference.check_update_results import SIZE, STATUS, app
 from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
 from splitbrain.checkers.inference.parse_init_option import InitialValue
 from splitbrain.checkers.isolation_result import IsolationAnomaly
-from splitbrain.checkers.linearizability.check import has_completed_operation
+from splitbrain.checkers.linearizability.check_keys import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey

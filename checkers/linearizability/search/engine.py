@@ -7,7 +7,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
-from splitbrain.checkers.linearizability.search.frontier_search_state import (
+from splitbrain.checkers.linearizability.search.frontier_kernel_wrapper import (
     BYTES_PER_KIND,
     MemoryBudgetError,
     require_memory,

@@ -22,7 +22,7 @@ from splitbrain.checkers.kernels.c_types import WORD_BYTES
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.prechecks import UNSATISFIABLE, find_unsatisfiable
-from splitbrain.checkers.linearizability.search.frontier_search_state import Layout, States
+from splitbrain.checkers.linearizability.search.frontier_kernel_wrapper import Layout, States
 from splitbrain.checkers.linearizability.search.kernels import frontier as k
 from splitbrain.checkers.linearizability.search.kernels.bytecode import UNKNOWN_STATE
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import TRIE_WORDS

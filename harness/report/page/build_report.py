@@ -38,6 +38,7 @@ from splitbrain.harness.report.page.chart_data_types import (
     PageData,
     Period,
 )
+from splitbrain.harness.report.page.check_and_fault_tables import build_tables
 from splitbrain.harness.report.page.document import PageText, render_run_page
 from splitbrain.harness.report.page.failure_evidence import (
     render_additional_violation,
@@ -47,7 +48,6 @@ from splitbrain.harness.report.page.failure_evidence import (
     render_timeline,
     render_tolerated_exits,
 )
-from splitbrain.harness.report.page.fault_tables import build_tables
 from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
 from splitbrain.harness.report.page.operation_columns import encode_columns, sample_indexes
 from splitbrain.harness.report.page.operation_time_arrays import Spans

@@ -32,7 +32,7 @@ def test_both_forms_agree_with_each_other_and_with_brute_force(count):
 
 @pytest.mark.usefixtures("python_kernels")
 def test_the_fixture_for_plain_python_replaces_the_compiled_kernels():
-    from splitbrain.checkers.linearizability.search.frontier_search_state import search_keys
+    from splitbrain.checkers.linearizability.search.frontier_kernel_wrapper import search_keys
 
     assert search_keys.__code__.co_filename.endswith("frontier_per_key.py")
     assert compilation_status.find_uncompiled() == [*SOURCES]
