@@ -17,6 +17,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from ruamel.yaml import YAML
 
 from splitbrain.harness.environments.local import LocalEnvironment
 from support import ROOT
@@ -26,6 +27,7 @@ FILE_NAME = re.compile(r"`(\w+\.(?:py|toml))`:$", re.MULTILINE)
 EXIT_CODE = re.compile(r"<!-- exit code (\d+) -->")
 LABEL = re.compile(r"^[a-z][a-z ]*?(?=  |:)", re.MULTILINE)
 MAX_ATTEMPTS = 3
+WORKFLOW = ".github/workflows/splitbrain-kv.yml"
 
 
 def build_wheel(directory: Path) -> None:
@@ -86,4 +88,10 @@ def test_the_tutorial_works_as_it_is_written(tmp_path):
             case language:
                 assert language == "text"
                 assert set(LABEL.findall(block["code"])) <= set(LABEL.findall(output))
-    assert "schedule:" in output, "the last step prints the nightly workflow"
+
+    workflow = YAML(typ="safe").load(tmp_path / WORKFLOW)
+    assert "schedule" in workflow["on"]
+    assert workflow["jobs"]["campaign"]["steps"][-1]["run"].endswith("pytest test_lost_write.py")
+    tracked = run_commands("git ls-files", tmp_path, 0).split()
+    assert tracked == [WORKFLOW, ".gitignore", "kv_adapter.py", "kv_campaign.toml", "server.py", "test_lost_write.py"]
+    assert not [file for file in tracked if str(tmp_path) in (tmp_path / file).read_text()], "CI has other paths"
