@@ -46,8 +46,8 @@ ctypedef int[::1] HalfWords
 ctypedef const unsigned char[::1] Bytes
 ctypedef unsigned char[::1] WritableBytes
 
-cdef inline Words filled(Word size, Word value=0):
-    return c_types.filled(size, value)
+cdef inline Words make_array(Word size, Word value=0):
+    return c_types.make_array(size, value)
 """
 DIRECTIVES = {
     "language_level": 3,

@@ -20,6 +20,6 @@ ONE = 1
 """Shift this instead of a literal 1, which has only 32 bits in C."""
 
 
-def filled(size: int, value: int = 0) -> Words:
+def make_array(size: int, value: int = 0) -> Words:
     """Return an array of that size with every element set to `value`."""
     return (array("q", [value]) if value else _ZERO) * size

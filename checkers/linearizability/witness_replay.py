@@ -8,7 +8,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, ga
 from splitbrain.checkers.history.columnar.columns import select_operations
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.linearizability.engine_result import Decision
 from splitbrain.checkers.linearizability.witness_replay_kernel import is_legal_queue_order, respects_real_time
@@ -58,8 +58,8 @@ def is_valid_columnar_witness(
 
     If `by_key`, each key has a separate state, and real time is compared only within a key.
     """
-    columns, order, returned = history.columns, as_words(decision.order), filled(len(history))
-    key, keys = (columns.key, len(columns.keys)) if by_key else (filled(len(history)), 1)
+    columns, order, returned = history.columns, as_words(decision.order), make_array(len(history))
+    key, keys = (columns.key, len(columns.keys)) if by_key else (make_array(len(history)), 1)
     if not respects_real_time(order, as_words(relevant), columns.events, key, keys, returned):
         return False
     if decision.rows and is_compiled("replay"):  # in plain Python, the model's step is faster

@@ -5,7 +5,7 @@ It shares no reasoning with any engine.
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, make_array
 from splitbrain.checkers.linearizability.queue.min_heap import heap_pop, heap_push
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, LIFO, PRIORITY
 
@@ -18,7 +18,7 @@ def respects_real_time(order: Words, relevant: Words, events: Words, key: Words,
 
     `returned` must be all zeros. It becomes 1 for each completed operation, for `is_legal_queue_order`.
     """
-    position, latest = filled(len(returned)), filled(keys)
+    position, latest = make_array(len(returned)), make_array(keys)
     for operation in relevant:
         position[operation] = NOT_LINEARIZED
     for number in range(len(order)):
@@ -42,7 +42,7 @@ def is_legal_queue_order(order: Words, discipline: Word, role: Words, value: Wor
 
     An unordered queue may deliver in any order, and here does so in the order in which the values are `wanted`.
     """
-    count, wanted, held = len(order), filled(len(role) + 1), filled(len(role) + 1)
+    count, wanted, held = len(order), make_array(len(role) + 1), make_array(len(role) + 1)
     for number in range(count):
         if role[order[number]] != ADD:
             wanted[value[order[number]]] = count - number

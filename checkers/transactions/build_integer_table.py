@@ -12,7 +12,7 @@ from splitbrain.checkers.history.columnar.events import TYPES, Interner
 from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 from splitbrain.checkers.kernels.extension_loader import is_compiled
 from splitbrain.checkers.models.model import ModelError, State
 from splitbrain.checkers.models.parse_transactions import parse_transaction
@@ -41,7 +41,7 @@ def scan_table(history: History) -> Table | None:
     count = len(history)
     steps, values, longest = json_scan.measure_transactions(recorded)
     sizes = count, count, count + 1, steps, steps, steps, steps + 1, values
-    table = Table(True, 0, history.columns.events, *map(filled, sizes))
+    table = Table(True, 0, history.columns.events, *map(make_array, sizes))
     steps = json_scan.scan_transactions(recorded, table, longest)
     if steps == NONE:
         return None

@@ -3,7 +3,7 @@
 from array import array
 from collections.abc import Iterator, Sequence
 
-from splitbrain.checkers.kernels.c_types import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, make_array
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import graph_and_cycles, verify_schedule
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
@@ -48,7 +48,7 @@ class LevelGraph:
         spare_barriers = nodes
         if commits_in_real_time_order:
             nodes, edges = nodes + width * count, edges + _EDGES_PER_TRANSACTION * count
-        self.edges = graph_and_cycles.Graph(width, filled(nodes, NONE), *(filled(edges) for _ in range(3)))
+        self.edges = graph_and_cycles.Graph(width, make_array(nodes, NONE), *(make_array(edges) for _ in range(3)))
         edge = graph_and_cycles.add_dependencies(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
             snapshots = graph_and_cycles.TimeNodes(transactions.versions.committed, 0, 1)
@@ -56,7 +56,7 @@ class LevelGraph:
         if commits_in_real_time_order:
             commits = graph_and_cycles.TimeNodes(transactions.mark_register_writers(), spare_barriers, width - 1)
             graph_and_cycles.add_time_edges(self.edges, table, transactions.widen_events(), REALTIME, commits, edge)
-        self.position, self.order = filled(nodes, NONE), filled(nodes)
+        self.position, self.order = make_array(nodes, NONE), make_array(nodes)
         self._node_on_cycle = graph_and_cycles.find_components(self.edges, table.events, self.position, self.order)
         self._edge_budget = _BASE_BUDGET + _BUDGET_PER_EDGE * edges
         self.has_cycle = self._node_on_cycle != NONE
@@ -100,7 +100,7 @@ class LevelGraph:
     def replay_order(self) -> tuple[Words, Words]:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
         table, versions = self.transactions.table, self.transactions.versions
-        events, commits = filled(2 * len(table.status)), filled(len(table.status))
+        events, commits = make_array(2 * len(table.status)), make_array(len(table.status))
         count = verify_schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:

@@ -5,7 +5,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, make_array
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.parse_transactions import TransactionStep, parse_transaction
 from splitbrain.checkers.models.transactions import Store
@@ -42,7 +42,7 @@ class Transactions:
             table.status = as_words([FAIL if status == INFO else status for status in memoryview(table.status)])
         self._require_unique(*read_flaws_and_dependencies.resolve_writers(table, dirty))
         sizes = *[len(table.key)] * 5, table.keys, len(history), FLAW_COUNT, FLAW_COUNT
-        self.versions = Versions(*(filled(size, NONE) for size in sizes))
+        self.versions = Versions(*(make_array(size, NONE) for size in sizes))
         for infer in (read_flaws_and_dependencies.link_own_writes, read_flaws_and_dependencies.flag_internal_reads):
             require_budget(meter)
             infer(table, self.versions)
@@ -54,9 +54,9 @@ class Transactions:
     def _infer_dependencies(self) -> Dependencies:
         """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
         table, versions = self.table, self.versions
-        columns = [filled(_EDGES_PER_STEP * len(table.key)) for _ in range(3)]
+        columns = [make_array(_EDGES_PER_STEP * len(table.key)) for _ in range(3)]
         edges = Dependencies(*columns)
-        first_reader = filled(table.keys, NONE)
+        first_reader = make_array(table.keys, NONE)
         count = read_flaws_and_dependencies.infer_from_reads(table, versions, edges, first_reader)
         count = read_flaws_and_dependencies.infer_from_unordered_writes(table, versions, edges, first_reader, count)
         if not table.are_lists:
@@ -82,7 +82,7 @@ class Transactions:
 
     def mark_register_writers(self) -> Words:
         """Return 1 for each committed transaction that writes a register, and 0 for all others."""
-        is_writer, owner = filled(len(self.history)), memoryview(self.table.transaction)
+        is_writer, owner = make_array(len(self.history)), memoryview(self.table.transaction)
         for step, is_unordered in enumerate(interruptible(memoryview(self.versions.unordered))):
             is_writer[owner[step]] |= is_unordered == 1
         return is_writer

@@ -165,7 +165,7 @@ class CampaignDirectory:
         return definition
 
     @contextmanager
-    def locked(self) -> Iterator[None]:
+    def hold_lock(self) -> Iterator[None]:
         """Hold the campaign's lock, which the kernel releases however this process ends.
 
         Does not wait: raises `UsageError` if the lock is already held, or if its file cannot be opened.

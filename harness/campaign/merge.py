@@ -82,7 +82,7 @@ def find_abandoned_drafts(store: Path) -> Iterator[Path]:
     for path in store.glob(f"{_DRAFT_PREFIX}*"):
         if re.fullmatch("[0-9a-f]{16}", path.name.removeprefix(_DRAFT_PREFIX)) and not path.is_symlink():
             with suppress(UsageError):
-                with CampaignDirectory(store, path).locked():
+                with CampaignDirectory(store, path).hold_lock():
                     pass
                 yield path
 
@@ -93,7 +93,7 @@ def _open_draft(merged: CampaignDirectory) -> Iterator[CampaignDirectory]:
     hidden = merged.store / f"{_DRAFT_PREFIX}{os.urandom(8).hex()}"
     try:
         hidden.mkdir()
-        with CampaignDirectory(merged.store, hidden).locked():
+        with CampaignDirectory(merged.store, hidden).hold_lock():
             (hidden / merged.name).mkdir()
             yield CampaignDirectory(hidden, hidden / merged.name)
     finally:

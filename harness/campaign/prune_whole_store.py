@@ -82,9 +82,9 @@ class _Candidate:
     is_last: bool = False
     predecessors: Sequence[Path] = ()
 
-    def locked(self) -> AbstractContextManager[None]:
+    def hold_lock(self) -> AbstractContextManager[None]:
         """Return a context manager that locks a campaign. Entering it raises `UsageError` if it is running."""
-        return nullcontext() if self.entry is None else self.entry.campaign.locked()
+        return nullcontext() if self.entry is None else self.entry.campaign.hold_lock()
 
     def list_generated_paths(self) -> list[Path]:
         """Return the paths that removing the candidate would delete."""
@@ -242,7 +242,7 @@ class _Pruner:
         if candidate.path in self.removed or candidate.path in self._failed_paths:
             return
         try:
-            with candidate.locked():
+            with candidate.hold_lock():
                 step(candidate)
         except (UsageError, EnvironmentFailure, OSError) as error:
             self._failed_paths.add(candidate.path)

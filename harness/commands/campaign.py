@@ -317,7 +317,7 @@ def _run_campaign(
     from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
     from splitbrain.harness.report.campaign_reports import write_campaign_reports
 
-    with campaign.locked(), CampaignProgress(campaign.name) as progress:
+    with campaign.hold_lock(), CampaignProgress(campaign.name) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
         try:
             hook = FailureHook(campaign.store, on_failure)

@@ -27,7 +27,7 @@ _UNCAUGHT_EXCEPTION = 1
 
 def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
     """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
-    rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.joined([problem])
+    rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.combine([problem])
     # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
     when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {_RECOVERY_HINT}")
     return _build_liveness_violation(
@@ -46,7 +46,7 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
     If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
     """
     failure = unhealthy_violation(problem, keys, limit_s, last_event)
-    rules = {_format_exit_rule(ending) for ending in Problem.joined([problem]).endings}
+    rules = {_format_exit_rule(ending) for ending in Problem.combine([problem]).endings}
     return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
 
 

@@ -150,7 +150,9 @@ class Cluster(msgspec.Struct, frozen=True):
                 if await self._has_lost_node([node for node in nodes if node not in statuses]):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
-                return Problem.joined([problem, *await self._describe_exits(), *await self._describe_status_timeouts()])
+                return Problem.combine(
+                    [problem, *await self._describe_exits(), *await self._describe_status_timeouts()]
+                )
             await self.environment.sleep(_POLL_S)
 
     async def _has_lost_node(self, silent: Sequence[Node]) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from splitbrain.checkers.formats.edn_atoms import parse_atom, parse_string
 from splitbrain.checkers.formats.edn_parser import build_map, build_set
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, make_array
 
 TAB, NEWLINE, RETURN, SPACE, COMMA, QUOTE, BACKSLASH, HASH, COLON, MINUS, ZERO, NINE = b'\t\n\r ,"\\#:-09'
 OPEN_VECTOR, CLOSE_VECTOR, OPEN_LIST, CLOSE_LIST, OPEN_MAP, CLOSE_MAP = b"[](){}"
@@ -46,7 +46,7 @@ def create_scanner(text: str) -> Scanner:
     for delimiter in b',;"[](){}\\^':
         is_in_atom[delimiter] = 0
     data = text.encode("ascii", "replace") + b"\n"
-    return Scanner(text, data, is_in_atom, {}, {}, [""] * TOKEN_SLOTS, filled(TOKEN_SLOTS), 0)
+    return Scanner(text, data, is_in_atom, {}, {}, [""] * TOKEN_SLOTS, make_array(TOKEN_SLOTS), 0)
 
 
 @cython.cfunc

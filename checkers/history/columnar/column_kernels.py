@@ -2,7 +2,7 @@
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import HalfWords, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import HalfWords, Word, Words, make_array
 
 
 @cython.ccall
@@ -49,7 +49,7 @@ def find_first_indexes(numbers: Words, output: Words) -> None:
 @cython.ccall
 def find_pending(events: Words, operations: Word) -> list[int]:
     """Return the operations that have no return among the events."""
-    returned = filled(operations)
+    returned = make_array(operations)
     for code in interruptible(events):
         if code < 0:
             returned[~code] = 1
@@ -70,7 +70,7 @@ def distribute_by_key(
     key: Words, events: Words, first_operation: Words, first_event: Words, operations: Words, key_events: Words
 ) -> None:
     """Write the operations and the events of each key from the given offsets on, renumbering the events from 0."""
-    local_index, called, written = filled(len(key)), filled(len(first_event)), filled(len(first_event))
+    local_index, called, written = make_array(len(key)), make_array(len(first_event)), make_array(len(first_event))
     for code in interruptible(events):
         operation = max(code, ~code)
         number = key[operation]
@@ -86,7 +86,7 @@ def distribute_by_key(
 @cython.ccall
 def select_events(events: Words, indexes: Words, operations: Word, output: Words) -> Word:
     """Write the events of the operations at these indexes, renumbered from 0, and return how many there are."""
-    number, count = filled(operations, -1), 0
+    number, count = make_array(operations, -1), 0
     for position in range(len(indexes)):
         number[indexes[position]] = position
     for code in interruptible(events):

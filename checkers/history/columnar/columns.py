@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, renumber
 from splitbrain.checkers.history.columnar.column_kernels import find_pending, select_events
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 
 MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on each access
 
@@ -107,7 +107,7 @@ class Columns:
 
     def part(self, operations: Sequence[Operation], indexes: Sequence[int]) -> "Columns":
         """Return the columns of a subset of the operations, given with their indexes. O(n)."""
-        events = filled(2 * len(indexes))
+        events = make_array(2 * len(indexes))
         events = events[: select_events(self.events, as_words(indexes), len(self.key), events)]
         return self.at(operations, indexes, events)
 
@@ -179,7 +179,7 @@ def _renumber(column: "array[int]", indexes: Sequence[int]) -> "tuple[array[int]
     """Renumber the column's values at these indexes from 0. Return the new column, and the value of each number."""
     values = gather(column, indexes)
     if values and values == values[:1] * len(values):
-        return filled(len(values)), [values[0]]
+        return make_array(len(values)), [values[0]]
     return renumber(values)
 
 

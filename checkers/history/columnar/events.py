@@ -25,7 +25,7 @@ from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, e
 from splitbrain.checkers.history.mixed_time_formats import TimeFormats
 from splitbrain.checkers.history.operation import MISSING, NEMESIS, UNKNOWN_PROCESS, Event, HistoryError, Key
 from splitbrain.checkers.history.timestamp_parser import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
-from splitbrain.checkers.kernels.c_types import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, make_array
 
 if TYPE_CHECKING:
     Integers = array[int]
@@ -201,7 +201,7 @@ class Recording:
 
     def _add_indexes(self, lines: Words, events: Sequence[Event], before: int) -> None:
         """Append the events' indexes. No column is stored as long as each index is its line number minus 1."""
-        if not k.read_integers(events, "index", indexes := filled(len(events))):
+        if not k.read_integers(events, "index", indexes := make_array(len(events))):
             if not INDEX_TYPES.issuperset(type(event.index) for event in events):
                 self._raise_malformed(lines, events)
             for position, event in enumerate(events):
@@ -227,7 +227,7 @@ class Recording:
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         """Parse and append the events' times, switching to a column of floats once a time has a fraction."""
-        if self._fractional_times is None and k.read_integers(events, "time", times := filled(len(events))):
+        if self._fractional_times is None and k.read_integers(events, "time", times := make_array(len(events))):
             self.time += times
             return
         stamps: list[Any] = [parse_timestamp(event.time) for event in events]
@@ -368,8 +368,8 @@ class Recording:
 
     def _pair_events(self) -> Pairs:
         """Match each client invocation with the next completion of its process. Raises HistoryError on a mismatch."""
-        calls, ends, events = array("i", [0]) * len(self), array("i", [MISSING]) * len(self), filled(len(self))
-        nemesis, pending = self.processes.get(NEMESIS, MISSING), filled(len(self.processes), MISSING)
+        calls, ends, events = array("i", [0]) * len(self), array("i", [MISSING]) * len(self), make_array(len(self))
+        nemesis, pending = self.processes.get(NEMESIS, MISSING), make_array(len(self.processes), MISSING)
         keys = array("i") if self.key is None or self.replies_have_keys else self.key
         pairing = k.Pairing(self.code, self.process, keys, nemesis, pending, calls, ends, events)
         for first in range(0, len(self), EVENTS_PER_CLOCK_CHECK):

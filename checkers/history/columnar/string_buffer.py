@@ -13,7 +13,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, ga
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Object, Words, filled
+from splitbrain.checkers.kernels.c_types import Object, Words, make_array
 
 SHAPE, BEGIN, END, ROW = range(4)  # the offsets of the fields in a row, and the size of a row
 
@@ -48,7 +48,7 @@ class StringTable(NamedTuple):
             ]
         if not {str}.issuperset(map(type, strings)):
             return None
-        blob, rows, kind = bytearray(), filled(ROW * len(strings)), filled(len(strings))
+        blob, rows, kind = bytearray(), make_array(ROW * len(strings)), make_array(len(strings))
         _fill_rows(as_words(shape), strings, [{} for _ in shapes], blob, rows, kind)
         return cls(blob, shapes, rows, kind)
 

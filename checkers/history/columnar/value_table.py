@@ -26,7 +26,7 @@ from splitbrain.checkers.history.hashable_values import (
     freeze,
     freeze_plain_lists,
 )
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 
 Code = int
 SIMPLE = frozenset({int, str, NoneType})
@@ -44,7 +44,7 @@ class ValueTable:
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Return the codes of the values. Raises NotAValueError."""
-        encode_values(values, self._numbers, self.interned, self.code, codes := filled(len(values)))
+        encode_values(values, self._numbers, self.interned, self.code, codes := make_array(len(values)))
         return codes
 
     def code(self, value: object) -> Code:

@@ -10,7 +10,7 @@ from splitbrain.checkers.history.columnar.codes import NONE_CODE
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.c_types import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, make_array
 from splitbrain.checkers.linearizability.queue.encode_operations_kernel import encode_recording, mark_empty
 from splitbrain.checkers.linearizability.queue.sweep_common import ADD, FIFO, IGNORED, LIFO, PRIORITY, REMOVE, UNORDERED
 from splitbrain.checkers.models import Model, ModelError, State
@@ -36,7 +36,7 @@ def encode_operations(operations: Sequence[Operation], model: Model) -> QueueRow
     values: list[State]
     if isinstance(operations, RecordedOperations):
         recording, table = operations.recording, operations.recording.table
-        role, codes = filled(len(operations)), filled(len(operations))
+        role, codes = make_array(len(operations)), make_array(len(operations))
         add_code = recording.names.get(add_name, -1)
         encode_recording(operations.calls, operations.ends, recording.code, recording.value, add_code, role, codes)
         if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.interned)):  # one code each

@@ -17,7 +17,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.history.operation_phrases import describe_operation
-from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, make_array
 from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
 from splitbrain.checkers.linearizability.queue import sweep_common as k
@@ -78,7 +78,7 @@ class _PrefixSweeper:
     def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter) -> None:
         self._operations, self._end, self._meter = history.operations, end, meter
         self._rows, self._discipline, new_array = rows, rows.discipline, self._create_array
-        self._scalars = filled(k.SCALAR_COUNT)
+        self._scalars = make_array(k.SCALAR_COUNT)
         self._arrays = k.Sweep(
             self._scalars, history.columns.events, rows.role, rows.value,
             call=new_array(), ret=new_array(), previous=new_array(), not_before=new_array(), owed=new_array(),
@@ -111,7 +111,7 @@ class _PrefixSweeper:
 
     def _create_array(self, value: int = 0) -> Words:
         """Return an array filled with `value`, with one element per operation and one extra."""
-        return filled(len(self._operations) + 1, value)
+        return make_array(len(self._operations) + 1, value)
 
     def _read_list(self, items: Words) -> list[int]:
         """Return the elements of a kernel's list, whose element 0 is its length."""
@@ -150,7 +150,7 @@ class _PrefixSweeper:
         order = self._create_array()
         order = order[k.write_order(self._arrays, order) :]
         if self._discipline == k.FIFO:
-            as_swept, order = order, filled(len(order))
+            as_swept, order = order, make_array(len(order))
             queue_kernel.reorder_fifo_adds(self._arrays, self._departed, as_swept, self._create_array(), order)
         return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=order, rows=self._rows)
 

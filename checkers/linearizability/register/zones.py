@@ -29,7 +29,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import (
     sort_indexes,
 )
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.kernels.c_types import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, make_array
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.register import zones_kernel as k
 from splitbrain.checkers.linearizability.register.encode_operations import (
@@ -144,19 +144,19 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
     count = len(kind)
 
     check_deadline(count)
-    producer, consumer = filled(values, k.NONE), filled(values, k.NONE)
-    needed, culprits = filled(values), filled(4, k.NONE)
-    status = k.link_values(kind, old, new, ret, initial, producer, consumer, needed, filled(values + 1), culprits)
+    producer, consumer = make_array(values, k.NONE), make_array(values, k.NONE)
+    needed, culprits = make_array(values), make_array(4, k.NONE)
+    status = k.link_values(kind, old, new, ret, initial, producer, consumer, needed, make_array(values + 1), culprits)
     if status == k.NOT_UNIQUE:
         return RegisterAnswer(applies=False)
     observer = needed[:]
     if status != k.OK:
         return _build_core(columns, producer, observer, status, culprits)
-    first, last = filled(values, k.NONE), filled(values, k.NONE)
+    first, last = make_array(values, k.NONE), make_array(values, k.NONE)
     k.find_extreme_readers(kind, new, call, ret, first, last)
 
     check_deadline(count)
-    start, low, high = filled(count + 1), filled(count + 1), filled(count + 1)
+    start, low, high = make_array(count + 1), make_array(count + 1), make_array(count + 1)
     chains = k.build_chains(
         kind, new, call, ret, initial, producer, consumer, needed, first, last, start, low, high, culprits
     )
@@ -164,12 +164,12 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
         return _build_core(columns, producer, observer, ~chains, culprits)
 
     check_deadline(count)
-    earliest, latest = filled(chains), filled(chains)
+    earliest, latest = make_array(chains), make_array(chains)
     k.compute_zones(chains, call, ret, low, high, earliest, latest)
     forwards = sort_indexes(indexes_where(lt, earliest, latest), earliest)
     backwards = sort_indexes(indexes_where(ge, earliest, latest), latest)
     status = k.check_forward_zones(forwards, earliest, latest, culprits)
-    major, minor = filled(chains), filled(chains)
+    major, minor = make_array(chains), make_array(chains)
     if status == k.OK:
         status = k.check_backward_zones(backwards, forwards, earliest, latest, major, minor, culprits)
     if status != k.OK:
@@ -178,12 +178,12 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
         return _build_core(columns, producer, observer, status, ends)
 
     check_deadline(count)
-    offset, grouped, witness = filled(values + 1), filled(count), filled(count)
+    offset, grouped, witness = make_array(values + 1), make_array(count), make_array(count)
     k.group_reads(kind, new, offset, grouped)
     order = sort_indexes(sort_indexes(range(chains), minor), major)
     check_deadline(count)
     length = k.write_witness(order, start, initial, new, consumer, needed, offset, grouped, witness)
-    wrong = k.replay_witness(witness, length, kind, old, new, call, ret, initial, filled(count))
+    wrong = k.replay_witness(witness, length, kind, old, new, call, ret, initial, make_array(count))
     assert wrong == -1, f"the witness fails at operation {wrong}"
     return RegisterAnswer(applies=True, witness=witness, count=length)
 

@@ -11,7 +11,7 @@ from splitbrain.checkers.budget import Meter, estimate_size
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.hashable_values import exact_key
-from splitbrain.checkers.kernels.c_types import WORD_BYTES, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, make_array
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.search.kernels import dfs as k
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
@@ -35,17 +35,17 @@ class DepthFirstSearch:
     def __init__(self, history: History, model: Model, vectors: VectorStates | None = None) -> None:
         columns = history.columns
         self.model, self._kinds, self._vectors = model, columns.kinds, vectors
-        self._scalars = filled(k.REGISTERS)
+        self._scalars = make_array(k.REGISTERS)
         self._arrays = k.DfsArrays(
             self._scalars,
             columns.events,
             vectors.flags if vectors else as_words([classify_operation(model, kind) for kind in columns.kinds]),
-            filled(len(columns.events) + 1),
-            filled(len(columns.events) + 1),
+            make_array(len(columns.events) + 1),
+            make_array(len(columns.events) + 1),
             columns.kind,
-            **{field.name: filled(len(history) + 1) for field in fields(k.DfsArrays)[6:]},
+            **{field.name: make_array(len(history) + 1) for field in fields(k.DfsArrays)[6:]},
         )
-        k.build_event_list(self._arrays, filled(len(columns.kinds), -1))
+        k.build_event_list(self._arrays, make_array(len(columns.kinds), -1))
         self._arrays.state[0] = FIRST if vectors else 0
         self._seen = VectorPool([0, self._arrays.state[0]])
         self._reached = VectorPool(vectors.encoding.initial if vectors else ())

@@ -4,7 +4,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.string_buffer import StringTable, encode
 from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.string_trie import ROOT, UNSEEN_NODE
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
@@ -21,8 +21,8 @@ class StringStates:
         start = encode(initial)
         self.kind = strings.kind
         self.initial_string = len(strings.blob), len(strings.blob) + len(start)
-        self.flags = self.footprints = filled(0)  # the search finds those of each key
-        self.words = filled(0)  # unused
+        self.flags = self.footprints = make_array(0)  # the search finds those of each key
+        self.words = make_array(0)  # unused
         self.rows = strings.rows
         self.shape_flags = as_words(flags)
         self.blob = strings.blob + start

@@ -12,7 +12,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.c_types import filled
+from splitbrain.checkers.kernels.c_types import make_array
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import (
@@ -46,12 +46,12 @@ class StateTable:
 
     def __init__(self, model: Model, history: History | None = None) -> None:
         self.model = model
-        self.words = filled(INITIAL_WORDS, EMPTY)
+        self.words = make_array(INITIAL_WORDS, EMPTY)
         """The hash table of transitions, which the kernels fill with what `step` returns."""
         self.transitions = 0
         self.states: list[State] = [model.initial]
         self.kinds: list[Operation] = []
-        self.flags = self.footprints = filled(0)  # one per kind
+        self.flags = self.footprints = make_array(0)  # one per kind
         self._history = history
         self._state_number: dict[object, int] = {exact_key(model.initial): 0}
         self._kind_number: dict[object, int] = {}
@@ -61,7 +61,7 @@ class StateTable:
             self._add_kinds(history.columns.kinds)
 
     # Only the other representations of states need these.
-    initial_string, trie, rows, shape_flags, blob = (0, 0), allocate_trie(0), filled(0), filled(0), b""
+    initial_string, trie, rows, shape_flags, blob = (0, 0), allocate_trie(0), make_array(0), make_array(0), b""
 
     @property
     def is_full(self) -> bool:
@@ -70,7 +70,7 @@ class StateTable:
 
     def grow(self) -> None:
         """Replace the hash table by a larger one."""
-        rehash_transitions(self.words, larger := filled(4 * len(self.words), EMPTY))
+        rehash_transitions(self.words, larger := make_array(4 * len(self.words), EMPTY))
         self.words = larger
 
     def state(self, number: int) -> State:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
-from splitbrain.checkers.kernels.c_types import WORD_BYTES, filled
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, make_array
 from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 
@@ -37,7 +37,7 @@ class VectorPool:
 
     def _resize(self, size: int) -> None:
         """Rehash all vectors into a new array of that size, checking the time budget between chunks."""
-        larger, vector = filled(size), FIRST
+        larger, vector = make_array(size), FIRST
         while (vector := vector_set.rehash_vectors(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
             check_deadline(COPY_CHUNK_WORDS)
         self.words = larger

@@ -9,7 +9,7 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.c_types import Words, filled
+from splitbrain.checkers.kernels.c_types import Words, make_array
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
@@ -24,7 +24,7 @@ class VectorStates:
     """The bytecode for the operations of one history, in `rows`, and the states that it has reached."""
 
     # Only `StringStates` needs these.
-    initial_string, trie, shape_flags, blob = (0, 0), allocate_trie(0), filled(0), b""
+    initial_string, trie, shape_flags, blob = (0, 0), allocate_trie(0), make_array(0), b""
 
     def __init__(self, model: Model, encoding: "Encoding", kinds: Sequence[Operation], flags: Sequence[int]) -> None:
         self.model, self.encoding = model, encoding
@@ -34,7 +34,7 @@ class VectorStates:
         keys, footprint_numbers = sorted(encoding.table), Interner()
         table = len(keys), *keys, *map(encoding.table.__getitem__, keys)
         self.rows = as_words([*offsets, *chain.from_iterable(interruptible(programs)), *table])
-        self.flags, self.footprints = as_words(flags), filled(len(flags))
+        self.flags, self.footprints = as_words(flags), make_array(len(flags))
         if model.footprint:
             self.footprints = as_words([footprint_numbers[model.footprint(kind)] for kind in interruptible(kinds)])
         self.pool = VectorPool(encoding.initial)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, make_array
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
     FREE,
     NONE,
@@ -82,7 +82,7 @@ def add_time_edges(graph: Graph, table: Table, events: Words, kind: Word, nodes:
     The new edges are numbered from `edge`. Returns the number of the next edge.
     """
     width = graph.width
-    next_barrier = filled(len(table.status) if kind == PROCESS else 1, NONE)
+    next_barrier = make_array(len(table.status) if kind == PROCESS else 1, NONE)
     for index in interruptible(range(len(events) - 1, -1, -1)):
         event = events[index]
         transaction = max(event, ~event)
@@ -108,9 +108,9 @@ def find_components(graph: Graph, events: Words, component: Words, order: Words)
     of their returns unless an edge moves them earlier.
     """
     nodes, width = len(component), graph.width
-    cursor = filled(nodes)
-    number, low = filled(nodes), filled(nodes)
-    path, stack = filled(nodes + 1), filled(nodes)
+    cursor = make_array(nodes)
+    number, low = make_array(nodes), make_array(nodes)
+    path, stack = make_array(nodes + 1), make_array(nodes)
     visited = ordered = stacked = 0
     node_on_cycle = NONE
     for iteration in interruptible(range(len(events) + nodes)):
@@ -156,10 +156,10 @@ def find_shortest_cycle(graph: Graph, component: Words, node_on_cycle: Word, bud
     """
     nodes = len(component)
     reached, via, towards, queue = (
-        filled(nodes, NONE),
-        filled(nodes, NONE),
-        filled(nodes, NONE),
-        filled(nodes + 1, NONE),
+        make_array(nodes, NONE),
+        make_array(nodes, NONE),
+        make_array(nodes, NONE),
+        make_array(nodes + 1, NONE),
     )
     best, best_length = [NONE], nodes + 1
     for iteration in interruptible(range(nodes + 1)):
@@ -205,7 +205,7 @@ def find_two_cycles(graph: Graph, component: Words, key: Words, before: Words, b
 
     Kinds may be missed once `budget` edges have been followed.
     """
-    examples = filled(2 * TWO_CYCLE_KINDS, NONE)
+    examples = make_array(2 * TWO_CYCLE_KINDS, NONE)
     for node in interruptible(range(len(component))):
         incoming = graph.first_edge[node]
         while incoming != NONE and budget > 0:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.history.columnar.codes import INFO, KIND_BITS, OK, TYPE
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Bytes, HalfWords, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Bytes, HalfWords, Word, Words, make_array
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 OPEN, CLOSE, COMMA, QUOTE, BACKSLASH, SPACE, ZERO, NINE, LETTER_N = b'[],"\\ 09n'
@@ -71,7 +71,7 @@ def measure_event(recorded: RecordedColumns, event: Word) -> tuple[Word, Word]:
 @cython.ccall
 def scan_transactions(recorded: RecordedColumns, table: Table, longest: Word) -> Word:
     """Fill the table, and return the number of steps, or NONE to give up. Keys and processes are not yet numbered."""
-    keys, elements = filled(longest), filled(longest)  # of the steps of the current call
+    keys, elements = make_array(longest), make_array(longest)  # of the steps of the current call
     count = requested_count = 0
     for transaction in range(len(recorded.calls)):
         call, end, first = recorded.calls[transaction], recorded.ends[transaction], count

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, OK
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, make_array
 
 WRITE, READ, UNANSWERED = range(3)
 WW, WR, RW, PROCESS, REALTIME, FREE = range(6)
@@ -74,12 +74,12 @@ def resolve_writers(table: Table, dirty: Bool) -> tuple[Word, Word]:
     A failed transaction may be retried with the same values. If `dirty`, reads are attributed to the failed attempt.
     """
     action, key, first, values = table.action, table.key, table.first_value, table.values
-    offsets = filled(table.keys + 1, 1)  # one hash table per key, which stays in the CPU cache while it is in use
+    offsets = make_array(table.keys + 1, 1)  # one hash table per key, which stays in the CPU cache while it is in use
     for step in interruptible(range(len(action))):
         offsets[key[step] + 1] += 2 * (action[step] == WRITE)
     for number in interruptible(range(table.keys)):
         offsets[number + 1] += offsets[number]
-    writers = filled(offsets[table.keys], NONE)
+    writers = make_array(offsets[table.keys], NONE)
     for step in interruptible(range(len(action))):
         if action[step] == WRITE:
             slot = find_slot(table, offsets, writers, step, values[first[step]])
@@ -110,7 +110,7 @@ def find_slot(table: Table, offsets: Words, writers: Words, step: Word, value: W
 @cython.ccall
 def link_own_writes(table: Table, versions: Versions) -> None:
     """Fill in `previous` and `final` for each step, and mark the acknowledged transactions as committed."""
-    latest = filled(table.keys, NONE)
+    latest = make_array(table.keys, NONE)
     for transaction in interruptible(range(len(table.status))):
         first, end = table.first_step[transaction], table.first_step[transaction + 1]
         if table.status[transaction] == OK:
@@ -155,7 +155,7 @@ def examine_reads(table: Table, versions: Versions, dirty: Bool) -> None:
     are missing. Also sets `seen` to the number of moved writes, and marks their transactions as committed.
     """
     values, transaction, previous = table.values, table.transaction, versions.previous
-    read_by, latest = filled(len(transaction), NONE), filled(len(transaction), NONE)
+    read_by, latest = make_array(len(transaction), NONE), make_array(len(transaction), NONE)
     for read in interruptible(range(len(transaction))):
         if table.action[read] != READ:
             continue
@@ -297,7 +297,7 @@ def infer_from_unordered_writes(
 @cython.ccall
 def infer_from_overwrites(table: Table, versions: Versions, dependencies: Dependencies, count: Word) -> Word:
     """Add rw edges from the readers of a register's value to a transaction that read and then overwrote it."""
-    first_reader = filled(len(table.key), NONE)
+    first_reader = make_array(len(table.key), NONE)
     for read in interruptible(range(len(table.key))):
         if versions.seen[read] == 1 and versions.flawed[read] != 1 and versions.final[read] != NONE:
             version = table.values[table.first_value[read]]

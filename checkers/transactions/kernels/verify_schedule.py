@@ -6,7 +6,7 @@ A schedule has t where transaction t takes its snapshot, and ~t where it commits
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.codes import FAIL, OK
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Word, Words, make_array
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, READ, WRITE, Table
 
 
@@ -33,7 +33,7 @@ def verify_outcomes_and_order(table: Table, schedule: Words, time: Word) -> Bool
     `time` is PROCESS, REALTIME or NONE.
     """
     count = len(table.status)
-    snapshot, commit, latest = filled(count, NONE), filled(count, NONE), filled(count, NONE)
+    snapshot, commit, latest = make_array(count, NONE), make_array(count, NONE), make_array(count, NONE)
     for index in interruptible(range(len(schedule))):
         event = schedule[index]
         if event >= 0 and snapshot[event] == NONE and table.status[event] != FAIL:
@@ -58,8 +58,8 @@ def verify_outcomes_and_order(table: Table, schedule: Words, time: Word) -> Bool
 @cython.ccall
 def verify_snapshot_reads(table: Table, schedule: Words) -> Bool:
     """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
-    position = filled(len(table.key), NONE)  # of each write among those of its key
-    writer, written, committed = filled(table.keys, NONE), filled(table.keys), filled(table.keys)
+    position = make_array(len(table.key), NONE)  # of each write among those of its key
+    writer, written, committed = make_array(table.keys, NONE), make_array(table.keys), make_array(table.keys)
     for event in interruptible(schedule):
         transaction = max(event, ~event)
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
@@ -85,7 +85,7 @@ def verify_snapshot_reads(table: Table, schedule: Words) -> Bool:
 @cython.ccall
 def verify_committed_reads(table: Table, commits: Words, seen: Words) -> Bool:
     """Return whether each read saw a version that exists by the time its own transaction commits."""
-    position, commit_index, written = filled(len(seen), NONE), filled(len(seen), NONE), filled(table.keys)
+    position, commit_index, written = make_array(len(seen), NONE), make_array(len(seen), NONE), make_array(table.keys)
     for current in interruptible(range(len(commits))):
         transaction = commits[current]
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
@@ -104,7 +104,7 @@ def verify_committed_reads(table: Table, commits: Words, seen: Words) -> Bool:
 @cython.ccall
 def verify_uncommitted_reads(table: Table, commits: Words, seen: Words, final: Words) -> Bool:
     """Return whether each read saw the writers of its key in commit order, and the final write of all but the last."""
-    position, writers = filled(len(seen), NONE), filled(table.keys)
+    position, writers = make_array(len(seen), NONE), make_array(table.keys)
     for transaction in interruptible(commits):
         for step in range(table.first_step[transaction], table.first_step[transaction + 1]):
             if table.action[step] == WRITE:

@@ -246,7 +246,7 @@ def test_a_killed_merge_leaves_no_campaign_and_its_copies_are_removed_later(spli
     (draft,) = (tmp_path / "store").iterdir()
     assert splitbrain("gate", "campaign")[0] == splitbrain("campaign", "--resume", "--gate")[0] == 254
     words = [command, *(shards if command == "merge" else ("--days", 9))]
-    with CampaignDirectory(draft.parent, draft).locked():
+    with CampaignDirectory(draft.parent, draft).hold_lock():
         assert splitbrain(*words)[0] == 0
     assert draft.exists(), "a merge that is still running keeps its copies"
     assert splitbrain(*words)[0] == 0

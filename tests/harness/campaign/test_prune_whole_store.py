@@ -120,7 +120,7 @@ def test_a_dry_run_says_the_same_at_every_borderline(night, store, splitbrain, t
 
 def test_a_running_campaign_stays_and_does_not_become_the_newest_of_its_plan(night, store):
     running, _, _ = night(5, plan="week"), night(4, failed=True, plan="week"), night(1)
-    with CampaignDirectory(store, running).locked():
+    with CampaignDirectory(store, running).hold_lock():
         assert pruned(store, days=2).removed == []
     assert len(pruned(store, days=2).removed) == 2
 
@@ -305,7 +305,7 @@ def test_what_cannot_be_deleted_does_not_count_as_room_to_gain(night, store, obs
     failed, large, _ = night(3, failed=True), night(2, failed=True), night(1)
     is_running = obstacle == "a running campaign"
     (large / "000-2" / ("output.txt" if is_running else "dump")).write_bytes(bytes(2_000_000))
-    with CampaignDirectory(store, large).locked() if is_running else nullcontext():
+    with CampaignDirectory(store, large).hold_lock() if is_running else nullcontext():
         assert pruned(store, disk_mb=1).removed == []
     assert failed.exists()
 

@@ -9,7 +9,7 @@ from operator import mul
 from typing import NamedTuple
 
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, filled
+from splitbrain.checkers.kernels.c_types import Bool, Bytes, Object, Word, Words, make_array
 
 CONFIGURATION_WORDS = 8  # of one configuration, beside one for each class of crashed operations
 SLOT_BITS = 62  # slots in each word of a mask
@@ -89,7 +89,7 @@ class Trie:
 
 def allocate_trie(nodes: int) -> Trie:
     """Return an empty trie with room for that many nodes."""
-    return Trie(*(filled(nodes) for _ in range(TRIE_WORDS)))
+    return Trie(*(make_array(nodes) for _ in range(TRIE_WORDS)))
 
 
 @cython.cclass
