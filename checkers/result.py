@@ -47,14 +47,14 @@ class Result:
     - `witness` proves a valid verdict. It is a linearization that was replayed against the model.
     - `violation` explains an invalid verdict.
     - `relevant` holds the operations that can affect the verdict.
-    - `keys` holds the result of each key, if keys were checked separately. A key appears twice if it has both a corrupt
-      reply and another violation.
+    - `keys` holds the result of each key, if keys were checked separately. A key has two results if its history has
+      both a reply with corrupt data and another violation.
 
     If the verdict is unknown because the history is ambiguous, `question` describes the ambiguity. There are two kinds:
 
     - A reply has a type that the model cannot return.
-    - A `drain` of a queue overlaps other operations, and the order in which it removed the elements could not be
-      confirmed.
+    - A `drain` of a queue overlaps other operations. The history does not say when the drain removed each element, so
+      the checker tries some timings, but not all. None of those that it tried was legal.
 
     For a history of transactions:
 

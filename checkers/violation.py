@@ -40,8 +40,8 @@ class Violation:
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
     - `span` is the time span of the whole run.
     - `anomaly` is the kind of violation, such as a stale read, if known.
-    - `label` is the kind of violation that is named at the end of `sentence`, if any. Prefer `anomaly`, because `label`
-      may be only the engine's first guess.
+    - `label` is the kind of violation that `sentence` names at its end, if any. It may be only a first guess, made when
+      the counterexample was found, so use `anomaly` to classify a violation.
     - `source` holds the history and the model that were checked, so that a caller can search for further violations.
     """
 
@@ -60,7 +60,10 @@ class Violation:
 
     @property
     def rows(self) -> list[Operation]:
-        """The counterexample in call order. If it has over 100 operations: the first 50, `blocked` and the last 50."""
+        """The operations of the counterexample, in call order.
+
+        If there are more than 100, the list holds only the first 50, the last 50 and the operation `blocked`.
+        """
         ordered = sorted(self.window, key=lambda op: op.call_rank)
         if len(ordered) <= MAX_ROWS:
             return ordered
@@ -76,7 +79,7 @@ class Violation:
 
     @property
     def misfit(self) -> str:
-        """The message "OPERATION cannot be placed." for the `blocked` operation, followed by `statement`.
+        """A message that names the operation `blocked`, as in "2: read -> 1 cannot be placed.", then adds `statement`.
 
         Tests may rely on how this message begins.
         """

@@ -81,8 +81,9 @@ class Client:
     async def open_session(self) -> int:
         """Open a session and return its number. All later writes of this client belong to that session.
 
-        A session numbers its writes, so the client can safely retry a write whose outcome is unknown. Without a
-        session, such a write raises `OperationUnknownError` at once.
+        Each write in a session has a sequence number, by which the cluster recognizes duplicates. The client can
+        therefore safely retry a write whose outcome is unknown. Without a session, such a write raises
+        `OperationUnknownError` at once.
         """
         reply = await self._call(Request(0, "open_session"), safe=True)
         self._session, self._sequence = reply.session, 0

@@ -82,8 +82,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
       their line numbers.
     - `recorded_as` is the operation's original name, if the operation was translated for the model. For example, a
       `delete` is checked as a write of null.
-    - `call_inferred` means that the file had only completions. The ranks then give the order within each process, but
-      not the real-time order.
+    - `call_inferred` means that the file had only completions. `call_rank` and `return_rank` then give the order within
+      each process, but not the real-time order.
     """
 
     f: str

@@ -44,10 +44,11 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
 
     Pass `counted=True` if you know that each register's version starts at 0 and grows by 1 with each update.
 
-    For transactions, the first one that writes decides: if it uses `append`, the model is `list-append`.
+    For a history of transactions, the model is `list-append` if the first transaction that writes uses `append`.
 
-    Corrupt reads can keep every model from fitting. So if no model fits, the function tries again with only the reads
-    that returned one type, such as integers, for each type in turn.
+    If no model fits, some reads may have returned corrupt values of the wrong type. The function therefore groups the
+    reads by the type of their result, such as integer or string. It tries again with each group, leaving out the other
+    groups.
 
     Raises ModelError if several models fit or none does. The message names the command-line option to use.
     """

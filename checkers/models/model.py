@@ -69,13 +69,14 @@ class Hints:
     """Names of operations that never change the state. An indeterminate read therefore constrains nothing."""
 
     overwrites: frozenset[str] = frozenset()
-    """Names of operations that are legal in every state and lead to the same state from all of them: blind writes."""
+    """Names of blind writes: operations that are always legal, and whose new state does not depend on the old one."""
 
     per_key: bool | None = None
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
-    locality). With False, all keys share one state. None acts as True, with one exception: if `step` reads
-    `operation.key`, the keys may share a state, so the history is checked both ways.
+    locality). With False, all keys share one state. None normally acts as True. However, a `step` that reads
+    `operation.key` may be keeping several keys in one state. With None, the history is then checked twice: key by key,
+    and as a whole.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -84,30 +85,33 @@ class Hints:
     """
 
     datatype: str = ""
-    """Set by built-in models: the data type that the step implements, so that specialized engines can be used. It is
-    ignored if a user replaces `initial`, `step` or `observes`.
+    """Set by built-in models: the data type that `step` implements, such as "queue", so that specialized engines can be
+    used. This hint is ignored if a user replaces `initial`, `step` or `observes`.
     """
 
     single_value: bool = False
-    """The state is one value: `read` returns it, `write` sets it, and `cas` replaces it if it equals the old value."""
+    """Whether the model is a plain register, whose state is one value. `read` returns the value, `write` sets it, and
+    `cas` of [old, new] changes it from `old` to `new`.
+    """
 
     versioned: bool = False
     """The state is a pair (value, number of updates so far). Replies report that number as their `version`."""
 
     reads_change_state: bool = False
-    """Set this if a state stands for several possibilities, and a read rules some of them out. The operations in
-    `reads` may then change the state. An indeterminate read still constrains nothing.
+    """Whether the operations in `reads` may change the model's state by revealing something that was unknown. For
+    example, the model `bank` can learn the total amount of money from the first read. An indeterminate read still
+    constrains nothing.
     """
 
     appends: frozenset[str] = frozenset()
     """Names of operations that append their value to a string. Setting this hint declares that the state is a string.
     The operations in `reads` must return the whole string, and those in `overwrites` must replace the string with their
-    value. Only successful reads may reveal anything about the string.
+    value. Apart from successful reads, no operation may have an outcome that depends on the string.
     """
 
     footprint: Callable[[Operation], Hashable] | None = None
-    """Returns the part of the state that an operation reads or changes. Operations with different footprints commute.
-    Without this hint, every operation is assumed to access the whole state.
+    """Returns a name for the part of the state that an operation reads or changes, such as its key. Operations on
+    different parts must commute. Without this hint, every operation is assumed to access the whole state.
     """
 
     commutes: Callable[[Operation], bool] | None = None
@@ -116,22 +120,25 @@ class Hints:
     """
 
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
-    """Given all operations, returns a function that maps a state to a canonical form. Two states may have the same form
-    only if no sequence of these operations can tell them apart. The function returns ILLEGAL to rule out a state that
-    no linearization passes through.
+    """Lets the search merge equivalent states. Given all operations of the history, it returns a function
+    `normalize(state)`, which gives the state's canonical form. Two states may share a form only if the same sequences
+    of these operations are legal from both. `normalize` may also return ILLEGAL for a state that cannot occur in any
+    linearization.
     """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None
-    """Given all operations, returns a function that tests whether an operation could ever be legal. That function may
-    return false only if the operation is illegal in every state that the given operations can reach, in any order and
-    with any number of repetitions.
+    """Detects impossible operations, such as a dequeue of a value that was never in the queue. Given all operations of
+    the history, it returns a function `possible(operation)`. That function must return true if the operation is legal
+    in some reachable state. A state is reachable if the history's operations can produce it, in any order and with any
+    number of repetitions.
     """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
     """Returns the values that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. To make a
-    counterexample smaller, the checker deletes all operations on one value at once. Values that occur in the same
-    operation are deleted together. Such a deletion must never make a linearizable history non-linearizable. Return ()
-    for an operation that can always be deleted, and None for one that must never be deleted.
+    counterexample smaller, the checker deletes all operations on one value at once. If one operation involves both 5
+    and 6, the operations on both values are deleted together. Such a deletion must never make a linearizable history
+    non-linearizable. Return () for an operation that can always be deleted, and None for one that must never be
+    deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
@@ -142,11 +149,14 @@ class Hints:
     """
 
     projections: "Projections | None" = None
-    """Simpler models of parts of the state. If a history is linearizable, so is its projection to each part."""
+    """Simpler models for parts of the state, such as the elements of a set (see `Projections`). If a history is
+    linearizable, each part's model must accept the operations on that part.
+    """
 
     with_gaps: "Model | None" = None
     """A weaker model that tolerates missing operations, so that the checker may delete any operation from a
-    counterexample. If a history is linearizable, the weaker model must accept every subset of its operations.
+    counterexample. For example, a register's version may skip numbers in this model. The weaker model must accept every
+    subset of the operations of a linearizable history.
     """
 
     relaxed: "Model | None" = field(default=None, compare=False)
@@ -302,8 +312,8 @@ class Anomaly(NamedTuple):
     - `blocked` is the operation in `core` that completes the contradiction.
     - `sentence` is the explanation. If it begins with a space or a comma, it is appended to a description of `blocked`.
       For example, " after process 1 wrote 5" gives "process 3 read 2 after process 1 wrote 5".
-    - `projection` is `(name,)` if the contradiction concerns only the part of the state with that name (see
-      `Projections`). Otherwise it is empty.
+    - `projection` is normally empty. If the contradiction concerns only one part of the state, such as one element of a
+      set, `projection` is a tuple that holds the name of that part (see `Projections`).
     - `relaxed` is true if even the weaker model `Model.relaxed` rejects the operations.
     """
 

@@ -62,8 +62,9 @@ def export_command(
 
     For a simulated run, the test repeats the run from its seed.
 
-    For a run on real nodes, the test by default only checks the recorded counterexample. With --live, the test starts
-    the system and injects the faults again, so it fails until the bug is fixed.
+    For a run on real nodes, the test by default starts no nodes: it only runs the checker on the recorded
+    counterexample. With --live, the test starts the system and injects the faults again, so it fails until the bug is
+    fixed.
     """
     artefact, hints = read_artefact(path), []
     recorded = validate_test(artefact.definition)

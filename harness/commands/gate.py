@@ -27,8 +27,10 @@ def gate_command(
 
     Exits with 0 if the campaign passes, 1 if it fails a check of the gate, 2 if its runs prove too little to decide.
 
-    If CAMPAIGN is the name or the file of a plan, the newest campaign of that plan is used. That campaign must have
-    tested what the plan specifies. To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
+    If CAMPAIGN is the name or the file of a plan, the newest campaign of that plan is used. If you give the file, its
+    options and seeds must still match those of that campaign.
+
+    To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """
     from splitbrain.harness.campaign.find_campaign import find_campaign_for_gate
 

@@ -23,7 +23,8 @@ def prune_command(
 
     The files of valid runs are deleted first, then old failures. The newest campaign is never deleted.
 
-    If a plan has a [store] table, each of its campaigns prunes the store automatically, before and after its runs.
+    If a plan has a [store] table, that table sets the budget. Each campaign of the plan then prunes the store
+    automatically, before and after the runs.
     """
     from splitbrain.harness.campaign.load_plan import load_plan
     from splitbrain.harness.campaign.prune_whole_store import prune_store

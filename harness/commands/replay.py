@@ -81,11 +81,11 @@ def replay_command(
     If the recording or the replay uses real nodes, only the faults are repeated, so the failure may not recur. Use
     --times to replay several times and count how many replays fail.
 
-    In both cases, faults are injected at the recorded times into the recorded nodes. The exception is a run that used a
-    scenario: its replay follows the steps of that scenario instead.
+    In every environment, a replay injects faults at the recorded times into the recorded nodes. The exception is a run
+    that used a scenario: its replay follows the steps of that scenario instead.
 
-    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 if this
-    version or machine cannot run the test, and with 254 only if the file is not an artefact.
+    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, 125 tells git bisect to
+    skip a commit that cannot run the test on this machine, and 254 always means that the file is not an artefact.
     """
     terminal = Terminal(json)
     try:

@@ -392,8 +392,8 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    The generator does not see the events of other threads. If it is waiting, those events do not wake it, so they do
-    not affect its random choices.
+    An event on any other thread is not passed to `generator`, and does not end its wait after `Later` or PENDING. Other
+    threads therefore cannot make `generator` draw extra random numbers.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """

@@ -41,8 +41,8 @@ class Check:
 
         - `history` has the operations of the clients.
         - `logs` maps each node's name to the text of its `node.log`.
-        - `nodes` has the location of each node. If the cluster has not recovered from the faults, using this argument
-          ends the check with an unknown verdict.
+        - `nodes` has the location of each node. If the cluster has not recovered from the faults, the check ends with
+          an unknown verdict as soon as your method reads from `nodes`.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
 
