@@ -86,6 +86,7 @@ class PageText(NamedTuple):
 def render_run_page(content: PageText, data: PageData) -> str:
     """Return the whole page."""
     jump = '<button type="button" id="jump" title="Show the counterexample (c)">counterexample</button>'
+    legend = ' <span class="counterexample">red band: the time of the counterexample</span>'
     charts = [
         chart for chart in CHARTS if chart.is_shown(data) and (content.has_statistics or not chart.is_statistical)
     ]
@@ -99,6 +100,7 @@ def render_run_page(content: PageText, data: PageData) -> str:
         main=Template(read_asset("page/charts.html")).substitute(
             evidence=content.original + content.evidence + content.timeline + content.diagram,
             jump=jump if data.window else "",
+            counterexample_legend=legend if data.window else "",
             charts="".join(map(_render_chart, charts)),
             tables="".join([*map(render_table_section, content.tables), *map(_render_log, content.logs)]),
             data=_encode_json(data),

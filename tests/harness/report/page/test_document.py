@@ -83,6 +83,11 @@ def test_a_valid_history_has_no_counterexample(tmp_path: Path) -> None:
     made = build_report(history(tmp_path / "h.jsonl", (0, "write", 1, 1, "ok"), (1, "read", None, 1, "ok")))
     assert made.content.verdict == "valid"
     assert "Counterexample" not in made.render_html()
+    assert "red band" not in made.render_html()
+
+
+def test_the_legend_explains_the_band_of_the_counterexample(stale_read: Path) -> None:
+    assert "red band: the time of the counterexample" in build_report(stale_read).render_html()
 
 
 def test_values_that_would_each_precede_the_next_are_shown_as_a_cycle(tmp_path: Path) -> None:
