@@ -106,7 +106,7 @@ class Hints:
     appends: frozenset[str] = frozenset()
     """Names of operations that append their value to a string. Setting this hint declares that the state is a string.
     The operations in `reads` must return the whole string, and those in `overwrites` must replace the string with their
-    value. Apart from successful reads, no operation may have an outcome that depends on the string.
+    value. Only successful reads may reveal anything about the string, so there must be no compare-and-set.
     """
 
     footprint: Callable[[Operation], Hashable] | None = None
