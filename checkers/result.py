@@ -47,14 +47,14 @@ class Result:
     - `witness` proves a valid verdict. It is a linearization that was replayed against the model.
     - `violation` explains an invalid verdict.
     - `relevant` holds the operations that can affect the verdict.
-    - `keys` holds the result of each key, if keys were checked separately. A key has two results if its history has
-      both a reply with corrupt data and another violation.
+    - `keys` holds the result of each key, if keys were checked separately. A key can have two results: one for a reply
+      with corrupt data, and one for another violation.
 
     If the verdict is unknown because the history is ambiguous, `question` describes the ambiguity. There are two kinds:
 
     - A reply has a type that the model cannot return.
-    - A `drain` of a queue overlaps other operations. The history does not say when the drain removed each element, so
-      the checker tries some timings, but not all. None of those that it tried was legal.
+    - A `drain` of a queue overlaps other operations, and the history does not say when the drain removed each element.
+      The checker found no legal timing for the removals, but did not try every timing.
 
     For a history of transactions:
 

@@ -79,7 +79,7 @@ class Violation:
 
     @property
     def misfit(self) -> str:
-        """A message that names the operation `blocked`, as in "2: read -> 1 cannot be placed.", then adds `statement`.
+        """A sentence about the operation `blocked`, such as "2: read -> 1 cannot be placed.", followed by `statement`.
 
         Tests may rely on how this message begins.
         """

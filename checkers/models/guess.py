@@ -46,9 +46,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
 
     For a history of transactions, the model is `list-append` if the first transaction that writes uses `append`.
 
-    If no model fits, some reads may have returned corrupt values of the wrong type. The function therefore groups the
-    reads by the type of their result, such as integer or string. It tries again with each group, leaving out the other
-    groups.
+    If no model fits, the cause may be corrupt reads, such as a string among integers. The function therefore tries
+    again with one type of result at a time: for example, with only the integer reads, then with only the string reads.
 
     Raises ModelError if several models fit or none does. The message names the command-line option to use.
     """

@@ -74,9 +74,8 @@ class Hints:
     per_key: bool | None = None
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
-    locality). With False, all keys share one state. None normally acts as True. However, a `step` that reads
-    `operation.key` may be keeping several keys in one state. With None, the history is then checked twice: key by key,
-    and as a whole.
+    locality). With False, all keys share one state. None acts as True, unless `step` reads `operation.key`. Such a
+    `step` may keep several keys in one state, so the history is checked twice: key by key, and as a whole.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -121,9 +120,9 @@ class Hints:
 
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
     """Lets the search merge equivalent states. Given all operations of the history, it returns a function
-    `normalize(state)`, which gives the state's canonical form. Two states may share a form only if the same sequences
-    of these operations are legal from both. `normalize` may also return ILLEGAL for a state that cannot occur in any
-    linearization.
+    `normalize(state)`, which gives the state's canonical form. Two states may share a form only if they allow exactly
+    the same sequences of the history's operations. `normalize` may also return ILLEGAL for a state that cannot occur in
+    any linearization.
     """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None

@@ -18,8 +18,8 @@ RELAXED_NAME = "cas-register whose cas need not match"
 def saw_mismatch(operation: Operation) -> bool:
     """Return false if the operation failed without revealing anything about the register, and otherwise true.
 
-    A failed operation reveals something only if it is a cas which reported that the register did not hold the expected
-    value. The models of registers with cas use this function as their `Model.observes`.
+    Only one kind of failure reveals something: a cas that did not find the expected value. The models of registers with
+    cas use this function as their `Model.observes`.
     """
     if operation.status != "fail":
         return True

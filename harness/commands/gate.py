@@ -27,8 +27,8 @@ def gate_command(
 
     Exits with 0 if the campaign passes, 1 if it fails a check of the gate, 2 if its runs prove too little to decide.
 
-    If CAMPAIGN is the name or the file of a plan, the newest campaign of that plan is used. If you give the file, its
-    options and seeds must still match those of that campaign.
+    CAMPAIGN may be a plan's name or a plan file, which selects the plan's newest campaign. A plan file must still have
+    the options and seeds that the campaign ran with.
 
     To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """

@@ -84,8 +84,8 @@ def replay_command(
     In every environment, a replay injects faults at the recorded times into the recorded nodes. The exception is a run
     that used a scenario: its replay follows the steps of that scenario instead.
 
-    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, 125 tells git bisect to
-    skip a commit that cannot run the test on this machine, and 254 always means that the file is not an artefact.
+    Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
+    this commit) if the test cannot run on this machine, and with 254 only if FILE is not an artefact.
     """
     terminal = Terminal(json)
     try:

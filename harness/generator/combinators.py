@@ -392,8 +392,8 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    An event on any other thread is not passed to `generator`, and does not end its wait after `Later` or PENDING. Other
-    threads therefore cannot make `generator` draw extra random numbers.
+    `generator` receives only the events of the chosen threads. If it has answered `Later` or PENDING and is waiting,
+    events on other threads do not wake it. Waking it could make it draw extra random numbers.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """
