@@ -75,7 +75,7 @@ class Hints:
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
     locality). With False, all keys share one state. None acts as True, unless `step` reads `operation.key`. Such a
-    `step` may keep several keys in one state, so the history is checked twice: key by key, and as a whole.
+    `step` might be keeping several keys in one state, so the history is checked twice: key by key, and as a whole.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -135,9 +135,9 @@ class Hints:
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
     """Returns the values that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. To make a
     counterexample smaller, the checker deletes all operations on one value at once. If one operation involves both 5
-    and 6, the operations on both values are deleted together. Such a deletion must never make a linearizable history
-    non-linearizable. Return () for an operation that can always be deleted, and None for one that must never be
-    deleted.
+    and 6, the operations on both values are deleted together. Choose the values so that a linearizable history is still
+    linearizable after any such deletion. Return () for an operation that can always be deleted, and None for one that
+    must never be deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(

@@ -16,10 +16,10 @@ RELAXED_NAME = "cas-register whose cas need not match"
 
 
 def saw_mismatch(operation: Operation) -> bool:
-    """Return false if the operation failed without revealing anything about the register, and otherwise true.
+    """Return true for a cas that did not find the expected value, and for every operation that did not fail.
 
-    Only one kind of failure reveals something: a cas that did not find the expected value. The models of registers with
-    cas use this function as their `Model.observes`.
+    Any other failed operation reveals nothing about the register. The models of registers with cas use this function as
+    their `Model.observes`.
     """
     if operation.status != "fail":
         return True

@@ -27,8 +27,8 @@ def gate_command(
 
     Exits with 0 if the campaign passes, 1 if it fails a check of the gate, 2 if its runs prove too little to decide.
 
-    CAMPAIGN may be a plan's name or a plan file, which selects the plan's newest campaign. A plan file must still have
-    the options and seeds that the campaign ran with.
+    To select a plan's newest campaign, give the plan's name or its file as CAMPAIGN. The command rejects a plan file
+    whose options or seeds differ from those that the campaign ran with.
 
     To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """

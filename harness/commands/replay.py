@@ -85,7 +85,7 @@ def replay_command(
     that used a scenario: its replay follows the steps of that scenario instead.
 
     Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
-    this commit) if the test cannot run on this machine, and with 254 only if FILE is not an artefact.
+    this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact still gives 254.
     """
     terminal = Terminal(json)
     try:

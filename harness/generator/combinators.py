@@ -392,8 +392,9 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    `generator` receives only the events of the chosen threads. If it has answered `Later` or PENDING and is waiting,
-    events on other threads do not wake it. Waking it could make it draw extra random numbers.
+    `generator` receives only the events of the chosen threads. While it waits after answering `Later` or PENDING, an
+    event on another thread does not cause a call of its `next`. Such extra calls could consume random numbers, and so
+    change its later choices.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """

@@ -39,8 +39,8 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     - `lasting` marks a persistent fault. Such a fault begins after all others have ended, and the cluster must recover
       while the fault is still active.
 
-    The last two fields describe the whole run. The harness sets them in the first `FaultWindow` of a recorded schedule,
-    such as `Run.schedule`. You can omit them from a schedule that you write.
+    The two fields below describe the whole run rather than one fault. The harness sets them in the first `FaultWindow`
+    of a recorded schedule, such as `Run.schedule`. You can omit them from a schedule that you write.
 
     - `overtime_ns` is how long clients kept running after the time limit, to give the faults more time.
     - `tuning` holds the system's settings, if `--nemesis all` chose them at random.

@@ -42,7 +42,7 @@ class Check:
         - `history` has the operations of the clients.
         - `logs` maps each node's name to the text of its `node.log`.
         - `nodes` has the location of each node. If the cluster has not recovered from the faults, the check ends with
-          an unknown verdict as soon as your method reads from `nodes`.
+          an unknown verdict as soon as your method uses this list, for example by looping over it.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
 

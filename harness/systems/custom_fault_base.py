@@ -49,6 +49,6 @@ class Fault:
         """Undo the fault at `node`. The default does nothing, and the result is ignored.
 
         The harness calls `stop` after every call of `start`, even one that failed. If `stop` raises an exception, the
-        harness calls it again.
+        harness retries, so make `stop` safe to call repeatedly.
         """
         return None
