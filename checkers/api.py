@@ -87,9 +87,9 @@ def check(
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
     - `meter` tracks a budget that earlier work, such as reading a file, has partly spent. It replaces `budget` and
       `clock`.
-    - `survey` is needed if `history` is part of a longer history. It lists the types of the values in the longer one,
-      so that the checker can judge a reply of the wrong type, such as a string from a counter. If other replies have
-      the right type, the string is corrupt data. Otherwise, it is probably a mistake in the recording.
+    - `survey` is needed if `history` is an excerpt. It lists the types of the values in the full history. These decide
+      who is blamed for a reply of the wrong type, such as a string from a counter. If other replies are numbers, the
+      system returned corrupt data. If none is, the client probably recorded the replies incorrectly.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """
