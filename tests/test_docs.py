@@ -129,9 +129,11 @@ def quick(line: Line) -> bool:
 
 
 def simulated_s(line: Line) -> float:
-    """Return the time limit of a run, or 0 if it is not given."""
+    """Return the time limit multiplied by the number of seeds, or 0 if no time limit is given."""
     words = line.words
-    return float(words[words.index("--time-limit") + 1]) if "--time-limit" in words else 0
+    seeds = re.search(r"--seeds (\d+)\.\.(\d+)", " ".join(words))
+    runs = int(seeds[2]) - int(seeds[1]) + 1 if seeds else 1
+    return runs * float(words[words.index("--time-limit") + 1]) if "--time-limit" in words else 0
 
 
 def quick_lines(document: Path) -> list[Line]:
