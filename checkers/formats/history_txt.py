@@ -18,6 +18,7 @@ from splitbrain.checkers.formats.jepsen_operation_lines import (
     TruncatedLineError,
     build_event,
     format_excerpt,
+    is_fragment,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import FileLimits
@@ -37,6 +38,8 @@ class HistoryTxtParser:
 
     def feed(self, number: int, raw: bytes) -> Iterator[tuple[int, Event]]:
         """Process a line. If it starts an operation, yield the event of the previous one."""
+        if self._truncated_tail == "drop" and is_fragment(raw):
+            return
         try:
             text = raw.decode()
         except UnicodeDecodeError:

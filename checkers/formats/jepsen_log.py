@@ -28,6 +28,7 @@ from splitbrain.checkers.formats.jepsen_operation_lines import (
     TruncatedLineError,
     build_event,
     format_excerpt,
+    is_fragment,
     is_valid_utf8,
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
@@ -72,6 +73,8 @@ class LogParser:
 
         Raises HistoryError for a malformed operation, or for one that belongs to a second test.
         """
+        if self._truncated_tail == "drop" and is_fragment(raw):
+            return
         self._has_newline = raw.endswith(b"\n")
         if raw.isspace():
             return

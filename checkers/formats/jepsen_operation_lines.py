@@ -5,7 +5,8 @@ A value or an error may span several lines. Lines copied from a terminal have sp
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from msgspec import UNSET
@@ -30,6 +31,16 @@ class TruncatedLineError(HistoryError):
     """The last line of a file has no newline, and part of it may be missing."""
 
 
+def is_fragment(line: bytes) -> bool:
+    """Return whether a line lacks its newline, and ends inside a character or before the name of its operation."""
+    if line.endswith(b"\n"):
+        return False
+    try:
+        return re.fullmatch(r"(\d+|:[\w-]*)(\s+(:[a-z]*\s*)?)?", line.decode()) is not None
+    except UnicodeDecodeError as error:
+        return error.end == len(line)
+
+
 class OperationLines:
     """The lines of one operation."""
 
@@ -51,7 +62,7 @@ class OperationParser:
     def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self._source, self._limits = source, limits
         self._clients = ClientTracker()
-        self._continuation: Iterator[tuple[int, str]] = iter(())
+        self._continuation: deque[tuple[int, str]] = deque()
 
     def parse(self, record: OperationLines, *, is_truncated: bool = False) -> Event:
         """Return the event that the lines describe. Raises HistoryError.
@@ -68,13 +79,17 @@ class OperationParser:
         )
         if process == NEMESIS:
             return Event(type="info", process=NEMESIS, f=NEMESIS)
-        where, self._continuation = f"{self._source}:{line}", iter(record.continuation)
+        where, self._continuation = f"{self._source}:{line}", deque(record.continuation)
         try:
             f, value, error = (
                 self._parse_tab_separated(rest) if separator == "\t" else self._parse_space_separated(rest, kind)
             )
         except EdnError as edn_error:
-            raise HistoryError(f"{where}: {format_excerpt(first)}: {edn_error}") from None
+            problem = f"{where}: {format_excerpt(first)}: {edn_error}"
+            if is_truncated and not self._continuation:
+                raise TruncatedLineError(f"{problem}; --truncated-tail drop ignores a cut-off last line") from None
+            raise HistoryError(problem) from None
+        is_truncated &= not self._continuation  # otherwise the value ended before the last line
         may_have_error = kind in ("fail", "info")
         if is_truncated and not may_have_error and error is None and not rest.endswith(COMPLETE_VALUE_ENDINGS):
             raise TruncatedLineError(
@@ -84,7 +99,7 @@ class OperationParser:
 
     def next_unused_line(self) -> tuple[int, str] | None:
         """Return the next continuation line of the last operation that was not part of its value, or None."""
-        return next(self._continuation, None)
+        return self._continuation.popleft() if self._continuation else None
 
     def _parse_tab_separated(self, rest: str) -> OperationFields:
         """Parse the tab-separated rest of a line into (name, value, error or None). Raises EdnError."""
@@ -123,7 +138,7 @@ class OperationParser:
                 return form, text[reader.form_end :]
             if reader.form_length > self._limits.line_bytes:
                 raise EdnError(f"a value of more than {self._limits.line_bytes:,} characters")
-            _, following = next(self._continuation, (0, None))
+            _, following = self.next_unused_line() or (0, None)
             if following is None:
                 reader.end()
                 raise EdnError(NO_VALUE)

@@ -207,3 +207,12 @@ def test_a_last_line_without_an_end_is_taken_if_nothing_can_be_missing(head: str
         assert len(formats.read(file(tmp_path, text))) == 2
     cut = file(tmp_path, f"{begin}{head}1\t:ok\t:read\t1")
     assert [one.status for one in formats.read(cut, truncated_tail="drop")] == ["ok", "info"]
+
+
+@pytest.mark.parametrize("head", ["", HEAD])
+def test_a_last_line_can_be_dropped_wherever_it_is_cut(head, tmp_path):
+    lines = [OPERATIONS[0], '1\t:invoke\t:cas\t[1 "\u00e9"]', OPERATIONS[1], '1\t:ok\t:cas\t[1 "\u00e9"]']
+    data, path = "\n".join(head + line for line in lines).encode(), tmp_path / "history"
+    for end in range(data.rindex(b"\n") + 1, len(data)):
+        path.write_bytes(data[:end])
+        assert [op.status for op in formats.read(path, truncated_tail="drop")] == ["ok", "info"], data[:end]
