@@ -15,7 +15,7 @@ from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck,
 from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm
 from splitbrain.checkers.inference.vacuous_history import warn_of_missing_updates
 from splitbrain.checkers.models.property_models import EVENTUAL, claims_linearizability, is_property_model
-from splitbrain.harness.commands.check_flags import CheckOptions
+from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.file_result import FileResult, LinearizedOperation, UnfinishedOperation
 from splitbrain.harness.commands.recorded_workload import (
     counts_versions,
@@ -64,7 +64,7 @@ def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOption
     workload = load_recorded_workload(path, isolation, consistency) if flags.model == AUTO else None
     if workload is not None and (workload.name == "bank" or not flags.negative_balances):
         result = workload.check(loaded.history, meter.part(steps=options.budget.steps).budget)
-        return ModelResult(workload.name, result, (), consistency=consistency)
+        return ModelResult(workload.name, result, (), _describe_unused_options(flags, result), consistency)
     check = ModelCheck(
         loaded,
         flags.model,
@@ -79,6 +79,13 @@ def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOption
         results=options.results,
     )
     return check_and_confirm(check)
+
+
+def _describe_unused_options(flags: CheckFlags, result: Result) -> str:
+    """Return a hint that names the given options which a workload's own check does not use, or ""."""
+    unused = {"--init", "--engine", "--explain", "--result", *(["--all"] if result.isolation is None else [])}
+    names = ", ".join(sorted(unused.intersection(words[0] for words in flags.list_given())))
+    return f"the check of this run's workload ignores {names}; use --model to check against a model" if names else ""
 
 
 def describe_outcome(

@@ -368,3 +368,12 @@ def test_times_that_run_backwards_are_noted(tmp_path: Path) -> None:
     (row,) = json.loads(run(path, "--json").stdout)["files"]
     assert row["note"] == note
     assert run(path, path).stdout.count(f"times, in {path}: {note}\n") == 2
+
+
+def test_options_that_the_workload_of_a_run_does_not_use_are_named(tmp_path):
+    (tmp_path / "test.json").write_text('{"workload": "unique-ids"}')
+    events = [Event(type="invoke", process=0, f="generate"), Event(type="ok", process=0, f="generate", value=7)]
+    jsonl.write(tmp_path / "history.jsonl", events)
+    assert "ignores" not in run(tmp_path).stdout
+    assert "ignores --explain, --init; use --model" in run(tmp_path, "--init", "[7]", "--explain").stdout
+    assert run(tmp_path, "--init", "[7]", "--model", "unique-ids").exit_code == 1
