@@ -122,6 +122,7 @@ class FieldMapper:
         self.annotation_count = self.first_annotation = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
+        self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
         self.final_events: set[tuple[int, Process]] = set()  # by line, those marked as FINAL
         self.are_operations: bool | None = None
         self.defaults: dict[str, str] = {}
@@ -310,6 +311,8 @@ class FieldMapper:
         value, key = None if is_result else by_role.get("value"), by_role.get("key")
         call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
         end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
+        if end.type == "fail" and str(_strip_colon(by_role.get("type") or by_role.get("result"))).lower() == "mismatch":
+            end = replace(end, error="mismatch")  # the models look only at the error
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
 
     def _infer_status(self, by_role: Record, f: str, line: int) -> Status:

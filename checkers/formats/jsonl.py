@@ -1,7 +1,7 @@
 """Read and write the native format, history.jsonl: one event per line, plain or gzipped."""
 
 import gzip
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -72,14 +72,17 @@ def parse_batches(
 
     Raises HistoryError.
     """
-    return _decode_blocks(blocks, _MappingDecoder(fields, limits), truncated_tail)
+    fields.dropped_line = yield from _decode_blocks(blocks, _MappingDecoder(fields, limits), truncated_tail)
 
 
 def _decode_blocks(
     blocks: Iterable[bytes], decoder: "_NativeDecoder", truncated_tail: TruncatedTail
-) -> Iterator[Batch]:
-    """Yield the line numbers and events of each block. A cut-off last line is dropped or raises HistoryError."""
-    number, source = 1, decoder.source
+) -> Generator[Batch, None, int]:
+    """Yield the line numbers and events of each block. A cut-off last line is dropped or raises HistoryError.
+
+    Returns the number of the dropped line, or 0.
+    """
+    number, tail, source = 1, 0, decoder.source
     for block in filter(None, blocks):
         if not block.endswith(b"\n") and _is_complete_line(block[block.rfind(b"\n") + 1 :]):
             block += b"\n"  # many programs write none after the last line
@@ -96,6 +99,7 @@ def _decode_blocks(
             (range(number, number + count), events) if len(events) == count else decoder.decode_each_line(block, number)
         )
         number += count
+    return tail
 
 
 def _is_complete_line(line: bytes) -> bool:

@@ -134,13 +134,14 @@ def _load(
     fields.require_complete(len(recording))
     if conventions.strict:
         unmapped_fields.require_all_explained(fields)
+    order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
-        loaded = _order_events(recording, form, keyed, "time" if fields.are_operations else conventions.order)
+        loaded = _order_events(recording, form, keyed, order)
     ambiguous_fields.require_values(fields, loaded.history)
     return replace(
         loaded,
         fields=unmapped_fields.describe_mapping(fields),
-        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields),
+        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields) or _describe_dropped_line(fields, loaded, order),
         token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
@@ -150,6 +151,19 @@ def _load(
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         conventions=conventions,
         reload=reload,
+    )
+
+
+def _describe_dropped_line(fields: FieldMapper, loaded: LoadedHistory, order: Order) -> str:
+    """Return an error message if an invalid verdict could be due to a dropped last line; otherwise "".
+
+    In a file that is ordered by time, that line need not be the latest event. It may be a write that others have read.
+    """
+    if not fields.dropped_line or not (order == "time" or loaded.history.note == JOINED_LOGS_NOTE):
+        return ""
+    return (
+        f"{fields.source}:{fields.dropped_line}: invalid without this line, which is cut off and may be an update that "
+        "other operations saw; complete the line, or delete it if it is a read"
     )
 
 

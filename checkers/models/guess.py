@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
-from splitbrain.checkers.history.hashable_values import Map
+from splitbrain.checkers.history.hashable_values import Boolean, Map
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.find_mistyped_replies import NULL, type_of
 from splitbrain.checkers.models.model import ModelError
@@ -213,8 +213,10 @@ def _fits_set(ops: Operations) -> bool:
 def _fits_counter(ops: Operations) -> bool:
     """Return whether only integers are added, and reads return either only numbers or only null."""
     added = all(type(value) is int for value in _arguments(ops, "add"))
-    reported = all(op.echoed or op.result is None or _is_number(op.result) for op in _successful(ops, "add"))
     read = _read_results(ops)
+    # An `add` that returns a boolean suggests a set, unless the reads show otherwise.
+    allowed = (int, float, Boolean) if any(map(_is_number, read)) else (int, float)
+    reported = all(op.echoed or op.result is None or type(op.result) in allowed for op in _successful(ops, "add"))
     return added and reported and (all(map(_is_number, read)) or all(result is None for result in read))
 
 

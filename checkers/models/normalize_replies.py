@@ -61,6 +61,8 @@ def normalize_history(history: History, model: Model) -> History:
     operations = history.operations
     if _may_need_normalizing(operations, model):
         normalized = _mark_refusals_failed(list(operations), model)
+        if model.datatype == "counter":  # the model would take `true` for the new total
+            normalized = [replace(op, result=None) if op.f == "add" and op.result == TRUE else op for op in normalized]
         history = replace_operations(history, _replace_nulls(normalized) if "get" in model.operations else normalized)
     if model.datatype == "fenced-lock" and any(map(_needs_token_parsing, iter_outlines(history.operations))):
         history = replace_operations(
@@ -245,7 +247,7 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model) -> bool
         return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
     code, value, names, table = recording.code, recording.value, recording.names, recording.table
-    unusual = [FALSE] if table.has(FALSE) else []
+    unusual = [*filter(table.has, (FALSE, TRUE) if model.datatype == "counter" else (FALSE,))]
     conditional = [*unusual, 0, *([None] if table.has(TRUE) else [])]
     suspects = {
         number << TYPE_BITS | OK: {table.code(reply) for reply in (conditional if name in CONDITIONAL else unusual)}

@@ -362,3 +362,43 @@ def test_a_check_of_results_that_runs_out_of_time_is_unknown(expect, monkeypatch
 
 def test_numbers_in_lists_may_be_equal_only_as_numbers(expect):
     expect(table("f,value", "write,1.1", 'cas,"[1.10,2]"'), 254, "--numbers text")
+
+
+@pytest.mark.parametrize(("field", "word"), [("status", "mismatch"), ("status", "MISMATCH"), ("result", "mismatch")])
+@pytest.mark.parametrize(("old", "code"), [(1, 1), (3, 0)])
+def test_a_cas_whose_outcome_is_mismatch_is_an_observation(expect, field, word, old, code):
+    text = table(f"f,value,{field}", "write,1,ok", f'cas,"[{old},2]",{word}')
+    expect(text, code)
+    expect(text, 0, options="--failed-cas ignore")
+
+
+@pytest.mark.parametrize("options", ["", "--model counter"])
+def test_true_acknowledges_an_addition_to_a_counter(expect, options):
+    for additions in (["add,2,true", "add,2,true"], ["add,2,true", "add,7,false", "add,2,true"]):
+        expect(table("f,value,result", *additions, "read,,4"), 0, options=options)
+        expect(table("f,value,result", *additions, "read,,2"), 1, options=options)
+
+
+@pytest.mark.parametrize(("total", "verdict"), [(2, "valid"), (0, "invalid")])
+def test_true_acknowledges_an_addition_in_python(total, verdict):
+    add = Operation(f="add", value=2, result=True, call_time=0, return_time=1)
+    assert check([add, Operation(f="read", result=total, call_time=2, return_time=3)], "counter").verdict == verdict
+
+
+@pytest.mark.parametrize(("value", "code"), [(1, 0), (2, 254)])
+@pytest.mark.parametrize("has_events", [False, True])
+def test_a_dropped_line_that_may_be_an_early_write_causes_no_alarm(expect, has_events, value, code):
+    def record(process, f, value, start):
+        op = {"process": process, "f": f, "value": value}
+        events = [op | {"type": "invoke", "time": start}, op | {"type": "ok", "time": start + 1}]
+        return [json.dumps(line) for line in (events if has_events else [op | {"start": start, "end": start + 1}])]
+
+    lines = [*record(0, "read", value, 5), *record(1, "write", 1, 1), record(1, "write", 2, 3)[0][:-5]]
+    outcome = expect("\n".join(lines), code, options="--truncated-tail drop")
+    assert (f":{len(lines)}: invalid without this line" in outcome.stderr) == (code == 254)
+
+
+def test_a_violation_before_a_dropped_event_stands(expect):
+    operations = [{"process": 0, "f": "write", "value": 1}, {"process": 0, "f": "read", "value": 2}]
+    lines = [json.dumps(op | {"type": kind}) for op in operations for kind in ("invoke", "ok")]
+    expect("\n".join([*lines, lines[0][:-5]]), 1, options="--truncated-tail drop")
