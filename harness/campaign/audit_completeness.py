@@ -111,6 +111,15 @@ def _find_repeated_jobs(records: Iterable[RunRecord]) -> dict[str, str]:
     return {name: "its job has another finished run" for name, job in runs if counts[job] > 1}
 
 
+def list_absent_shards(parts: Sequence[tuple[int, int]]) -> list[int]:
+    """Return the indexes that the finest split among these (index, count) pairs lacks.
+
+    Shard 1 of 2 does not stand in for shard 1 of 3, because it has other runs.
+    """
+    count = max(count for _, count in parts)
+    return [index for index in range(1, count + 1) if (index, count) not in parts]
+
+
 def _describe_unmerged_shards(definition: Definition, jobs: Mapping[str, Job], finished_jobs: set[str]) -> list[str]:
     """Return a message for each shard that a merged campaign lacks.
 
@@ -120,9 +129,8 @@ def _describe_unmerged_shards(definition: Definition, jobs: Mapping[str, Job], f
     if not definition.parts:
         return []
     count = max(count for _, count in definition.parts)
-    absent = sorted(set(range(1, count + 1)) - {index for index, _ in definition.parts})
     messages = []
-    for index in absent:
+    for index in list_absent_shards(definition.parts):
         keys = [job.key for job in select_shard(list(jobs.values()), index, count) if job.key not in finished_jobs]
         messages += [f"shard {index} of {count}: {len(keys)} runs were not merged"] if keys else []
     return messages

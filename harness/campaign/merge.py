@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.audit_completeness import Audit, audit_campaign
+from splitbrain.harness.campaign.audit_completeness import Audit, audit_campaign, list_absent_shards
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -39,8 +39,11 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
     """
     audits = [audit_campaign(shard) for shard in shards]
     first = audits[0].definition
+    # Merged and unsharded campaigns plan all runs, so they fit together however they were split.
+    has_single_shard = any(audit.definition.shard[1] > 1 for audit in audits)
     for shard, audit in zip(shards, audits, strict=True):
-        if _extract_shared_definition(audit.definition) != _extract_shared_definition(first):
+        has_other_split = has_single_shard and _count_shards(audit.definition) != _count_shards(first)
+        if has_other_split or _extract_shared_definition(audit.definition) != _extract_shared_definition(first):
             raise UsageError(f"{shard.path}: its plan differs from that of {shards[0].path}; merge shards of one plan")
     parts = sorted({part for audit in audits for part in _list_shards(audit.definition)})
     worst = _select_worst_runs(audits)
@@ -102,8 +105,12 @@ def _open_draft(merged: CampaignDirectory) -> Iterator[CampaignDirectory]:
 
 def find_missing_shards(shards: Sequence[CampaignDirectory]) -> list[int]:
     """Return the indexes of the shards that were not given."""
-    parts = [part for shard in shards for part in _list_shards(shard.definition())]
-    return sorted(set(range(1, max(count for _, count in parts) + 1)) - {index for index, _ in parts})
+    return list_absent_shards([part for shard in shards for part in _list_shards(shard.definition())])
+
+
+def _count_shards(definition: Definition) -> int:
+    """Return the number of shards into which the campaign's plan was split."""
+    return max(count for _, count in _list_shards(definition))
 
 
 def _list_shards(definition: Definition) -> Sequence[tuple[int, int]]:
@@ -180,4 +187,4 @@ def _copy_directory(source: Path, target: Path) -> None:
 def _extract_shared_definition(definition: Definition) -> tuple[Any, ...]:
     """Return the parts of a definition that must be equal in all shards of a campaign."""
     plan = {name: value for name, value in definition.plan.items() if name not in _PER_SHARD_SETTINGS}
-    return plan, definition.cells, definition.seeds, definition.shard[1]
+    return plan, definition.cells, definition.seeds

@@ -202,6 +202,39 @@ def test_a_shard_that_was_not_merged_is_missing_until_it_is(splitbrain, tmp_path
     assert splitbrain("merge", *parts, "--store", "whole")[0] == 0
 
 
+def run_shard(splitbrain, shard):
+    words = ["campaign", *AXES, "--nemesis", "none", "--seeds", "1..4", "--json", "--store", "parts", "--shard", shard]
+    return summary(splitbrain(*words)[1])["campaign"]
+
+
+def merge_and_gate(splitbrain, *campaigns, code):
+    """Return the summary of the merged campaigns. Both `merge` and `gate` must exit with `code`."""
+    merge_code, out, err = splitbrain("merge", *campaigns, "--store", "merged", "--json")
+    assert merge_code == code, err
+    assert splitbrain("gate", summary(out)["campaign"])[0] == code
+    return summary(out)
+
+
+def test_a_merged_campaign_is_completed_shard_by_shard(splitbrain):
+    first, second, third = (run_shard(splitbrain, f"{index}/3") for index in (1, 2, 3))
+    merged = merge_and_gate(splitbrain, third, code=2)
+    for _ in range(2):  # a repeated shard adds nothing
+        merged = merge_and_gate(splitbrain, merged["campaign"], second, code=2)
+        assert (len(merged["runs"]), merged["missing"]) == (2, ["shard 1 of 3: 2 runs were not merged"])
+    merged = merge_and_gate(splitbrain, first, merged["campaign"], code=0)
+    assert (len(merged["runs"]), merged["missing"]) == (4, [])
+
+
+def test_a_shard_of_another_split_does_not_replace_the_one_with_its_index(splitbrain):
+    half, *thirds = (run_shard(splitbrain, shard) for shard in ("1/2", "2/3", "3/3"))
+    merged_half = merge_and_gate(splitbrain, half, code=2)["campaign"]
+    merged_thirds = merge_and_gate(splitbrain, *thirds, code=2)["campaign"]
+    assert splitbrain("merge", merged_thirds, half, "--store", "refused")[0] == 254
+    mixed = merge_and_gate(splitbrain, merged_half, merged_thirds, code=2)
+    assert mixed["missing"] == ["shard 1 of 3: 1 runs were not merged"]
+    merge_and_gate(splitbrain, mixed["campaign"], run_shard(splitbrain, "1/1"), code=0)
+
+
 def test_a_definition_that_asks_for_less_than_its_plan_is_refused(campaign, splitbrain):
     for fields in ({"seeds": [1]}, {"cells": []}, {"shard": [2, 1]}):
         kept = (campaign / "campaign.json").read_text()
