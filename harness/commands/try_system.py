@@ -98,7 +98,7 @@ def _run_in_scratch_directory(
 ) -> tuple[Sequence[Finding], list[str]]:
     """Run the smoke test. Return its findings and, if a step failed, the paths of copies of the nodes' logs."""
     system_class = SYSTEMS.find(test.system)
-    adapter = system_class(tuning=system_class.parse_tuning(test.tuning))
+    adapter = test.new_system()
     test = settle_timeouts(test, adapter)
     for name, meant in _find_misspelled_names(system_class).items():
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")

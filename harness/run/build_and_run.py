@@ -19,7 +19,6 @@ from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.load_custom_checks import find_ignored_checks
 from splitbrain.harness.systems.timeouts import read_timeouts
@@ -45,14 +44,12 @@ def run_test(
         ignore_proxies()
     # libfaketime does not affect the monotonic clock, so nodes must use the real-time clock to see clock faults.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
-    system_class = SYSTEMS.find(test.system)
     tuning = test.settings()
     if test.swarm:
         say(describe_profile(test.swarm, test.nemesis))
     if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
-    system = system_class(mutant=test.mutant, clock_base=clock_base, tuning=tuning)
-    system.workload_calls = WORKLOADS.find(test.workload).calls
+    system = test.new_system(clock_base)
     test = settle_timeouts(test, system)
     for name in find_ignored_checks(system):
         say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")

@@ -19,7 +19,7 @@ from splitbrain.harness.test import Test
 
 def find_simulator_limits(test: Test) -> tuple[frozenset[Capability], Mapping[str, str]]:
     """Return the capabilities and the obstacles of a simulated test's environment. Raises `UsageError`."""
-    system = SYSTEMS.find(test.system)(mutant=test.mutant, clock_base="monotonic", tuning=test.settings())
+    system = test.new_system()
     environment = create_environment(test, system, Path(), lambda notice: None)
     return environment.capabilities, environment.run(environment.find_obstacles)
 

@@ -43,6 +43,7 @@ class AdapterSettings(NamedTuple):
     keywords: Mapping[str, Any]
     timeouts: Timeouts
     locations: Sequence[NodeLocation]
+    workload_calls: Sequence[str]
 
 
 class NodeSetup(NamedTuple):
@@ -66,6 +67,7 @@ class AdapterSide(AsyncioRuntime, Connections):
         self._locations = {location.name: attach_runner(location, _run_command) for location in settings.locations}
         self.nodes = tuple(self._locations)
         self.system = SYSTEMS.find(settings.system)(**settings.keywords)
+        self.system.workload_calls = settings.workload_calls
         for (name, value), own in zip(settings.timeouts._asdict().items(), read_timeouts(self.system), strict=True):
             if value != own:
                 setattr(self.system, f"{name}_s", value)

@@ -126,7 +126,8 @@ class ProgramEnvironment(SimulatedEnvironment):
             raise build_refusal("the adapter", escape) from None
         self._resources.callback(self._kill_all)
         locations = [node.location for node in self._nodes.values()]
-        settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations)
+        calls = tuple(self._system.workload_calls)
+        settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations, calls)
         await self._describe(AdapterSide.load, settings)
         for name, node in self._nodes.items():
             files, variables, commands = await self._describe(AdapterSide.read_setup, name)

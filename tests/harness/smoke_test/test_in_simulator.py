@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 
 import pytest
@@ -106,3 +107,15 @@ def test_a_program_that_cannot_be_simulated_is_refused(attempt, tmp_path):
     code, failures, error = attempt(write_adapter(tmp_path / "spawns.py", "import subprocess; subprocess.run('true')"))
     assert (code, failures, error.count("\n")) == (254, [], 1)
     assert "n1 cannot be simulated" in error
+
+
+def test_the_adapter_knows_the_calls_of_the_workload_as_in_a_run(attempt, capsys, tmp_path):
+    assert call(["init"]) == 0
+    capsys.readouterr()
+    adapter = tmp_path / "kv_adapter.py"
+    before, command, after = re.split(r"(    def command\(.*\n)", adapter.read_text())
+    adapter.write_text(f"{before}{command}        assert self.workload_calls == ('read', 'write')\n{after}")
+    adapter = adapter.rename("calls_adapter.py")
+    run = simulate(system=str(adapter), workload="register", nodes=1, nemesis="none", time_limit=1, seed=1)
+    assert run.results.verdict == "valid", run.results.reason
+    assert attempt(adapter, "--workload", "register") == (0, [], "")
