@@ -44,7 +44,7 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy benchmarks scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
 
-check: lint test ## run all that a change must pass
+check: lint test ## run lint and test, but not the slow tests (test-slow) or the build of the manual (docs)
 
 docs: test-setup ## build the manual as a site in build/site, and fail on a broken link
 	$(VENV)/bin/mkdocs build --strict

@@ -115,7 +115,7 @@ def campaign_command(
     engine: Annotated[str, Flag(help="Where to run: pool (this machine) or dask.")] = "pool",
     scheduler: Annotated[str | None, Flag(help="The address of the dask scheduler.")] = None,
     resume: Annotated[bool, Flag("--resume", help="Continue a campaign that was interrupted.")] = False,
-    on_failure: Annotated[str | None, Flag(help="A shell command to run for each new kind of failure.")] = None,
+    on_failure: Annotated[str | None, Flag(help="A shell command, called once per run with a new signature.")] = None,
     gate: Annotated[bool, Flag("--gate", help="Apply `splitbrain gate` to the campaign when it ends.")] = False,
     dry_run: Annotated[bool, Flag("--dry-run", help="Show what would run, and how long it would take.")] = False,
     schema: Annotated[bool, Flag("--schema", help="Print the JSON schema of a plan.")] = False,

@@ -40,10 +40,11 @@ def bridge(nodes: Sequence[Node]) -> Grudge:
 
 
 def majorities_ring(nodes: Sequence[Node], random: Random) -> Grudge:
-    """Return a grudge in which every node hears a majority, but no two nodes the same one (Jepsen `majorities-ring`).
+    """Return a grudge in which every node hears a majority (Jepsen `majorities-ring`).
 
-    With up to five nodes, each one hears its neighbours on a shuffled ring. With more, that would not be a majority for
-    all: links are added between the nodes with the fewest until each has one.
+    With three to five nodes, each one hears its neighbours on a shuffled ring, and no two hear the same majority. With
+    more, random links are added between the nodes with the fewest until each hears a majority, and two nodes may then
+    hear the same one.
     """
     if len(nodes) <= 5:
         return _build_perfect_ring(random.sample(nodes, len(nodes)))
