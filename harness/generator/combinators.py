@@ -153,7 +153,7 @@ def operations(templates: Iterable[Template]) -> Generator:
     return Sequential(tuple(Once(template) for template in templates))
 
 
-class FlipFlop(_Stateless, frozen=True):
+class FlipFlop(Struct, frozen=True):
     """Takes operations from `now` and `then` alternately, until either is exhausted (Jepsen `flip-flop`)."""
 
     now: Generator
@@ -165,6 +165,9 @@ class FlipFlop(_Stateless, frozen=True):
             return None
         answer, now = step
         return answer, FlipFlop(self.then, now) if isinstance(answer, Event) else FlipFlop(now, self.then)
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return FlipFlop(self.now.update(context, event), self.then.update(context, event))
 
 
 class Mix(Struct, frozen=True):
@@ -494,8 +497,9 @@ class EachProcess(Struct, frozen=True):
 class PerKey(Struct, frozen=True):
     """Divides the threads into groups of `group_size`, each of which works on its own key.
 
-    `make(key)` returns the generator for a key. When that generator is exhausted, its group moves to the next unused
-    key. This corresponds to Jepsen's `independent/concurrent-generator`.
+    `make(key)` returns the generator for a key. That generator must put the key in its operations, as in
+    `Template("read", key)`. When it is exhausted, its group moves to the next unused key. This corresponds to Jepsen's
+    `independent/concurrent-generator`.
 
     `groups`, `generators` and `next_key` are internal state; do not pass them.
     """

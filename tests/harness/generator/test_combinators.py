@@ -105,6 +105,10 @@ def test_flip_flop_keeps_its_turn_while_it_waits(simulate):
     assert simulate(Limit(6, clients(alternating))).fs() == list("ababab")
 
 
+def test_flip_flop_wakes_a_generator_that_waits_for_a_free_thread(simulate):
+    assert simulate(Limit(40, FlipFlop(clients(always("a")), clients(always("b"))))).fs() == list("ab" * 20)
+
+
 def test_mix_uses_all_of_every_generator_and_then_ends(simulate):
     schedule = simulate(clients(Mix((ops(*"aaa"), ops(*"bb"), EXHAUSTED))))
     assert sorted(schedule.fs()) == list("aaabb")
