@@ -44,11 +44,14 @@ class Result:
 
     - `reason` explains the verdict in one sentence.
     - `engine` is the algorithm that was used, and `why` says why it was chosen.
-    - `witness` proves a valid verdict. It is a linearization that was replayed against the model.
+    - `witness` proves a valid verdict. It is a linearization that was replayed against the model. It is None for
+      models that need no linearization, such as `total-queue`.
     - `violation` explains an invalid verdict.
     - `relevant` holds the operations that can affect the verdict.
     - `keys` holds the result of each key, if keys were checked separately. A key can have two results: one for a reply
       with corrupt data, and one for another violation.
+
+    If several keys were checked separately, `witness` and `relevant` are set only in the results of the keys.
 
     If the verdict is unknown because the history is ambiguous, `question` describes the ambiguity. There are two kinds:
 
@@ -111,7 +114,7 @@ class Result:
     @property
     def unfinished(self) -> list[Operation]:
         """The relevant operations that never returned."""
-        return [operation for operation in self.relevant if not operation.returned]
+        return [op for part in self.keys or (self,) for op in part.relevant if not op.returned]
 
     @property
     def exit_code(self) -> int:

@@ -273,3 +273,9 @@ def test_a_state_without_a_hash_is_the_fault_of_the_model() -> None:
         ModelError, match=r"model listing raised TypeError on \[0: x 0 -> ok\]: unhashable type: 'list'"
     ):
         check(writes, model, engine="search")
+
+
+def test_a_result_lists_the_unfinished_operations_of_all_keys():
+    writes = [Operation(process=key, f="write", key=key, value=5, call_time=0) for key in (1, 2)]
+    reads = [Operation(process=key + 2, f="read", key=key, result=5, call_time=1, return_time=2) for key in (1, 2)]
+    assert {(op.f, op.key) for op in check(writes + reads, "register").unfinished} == {("write", 1), ("write", 2)}
