@@ -160,7 +160,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     tuning: Annotated[
         str | None,
         Option(
-            "Settings of every node, such as snapshot-entries=100,reads=lease; or random",
+            "Settings of every node, such as snapshot-entries=100,reads=lease. The value random chooses settings for "
+            "the built-in Raft, or for an adapter that implements draw_tuning",
             axis=True,
             has_commas=True,
             parse=_validate_tuning,
@@ -169,8 +170,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     clock: Annotated[
         Word,
         Option(
-            "How clock faults work. With node, they skew the wall clock. With monotonic, they also change the rate of "
-            "the monotonic clock. With libfaketime, that library shifts the wall clock. Choices",
+            "How clock faults work. With node, they skew the wall clock, or the built-in Raft's internal clock. With "
+            "monotonic, they also change the rate of the monotonic clock. With libfaketime, that library shifts the "
+            "wall clock. Choices",
             axis=True,
             environments=REAL_ENVIRONMENTS,
             choices=CLOCKS,

@@ -95,7 +95,7 @@ def _parser() -> argparse.ArgumentParser:
         help="shortest election timeout; twice that is the longest",
     )
     timing.add_argument("--tick-ms", type=_positive, default=10, metavar="N", help="resolution of the timers")
-    _add_limits(parser.add_argument_group("limits (0: none)").add_argument)
+    _add_limits(parser.add_argument_group("limits").add_argument)
     _add_faults(parser.add_argument_group("faults and their evidence").add_argument)
     return parser
 
@@ -107,14 +107,14 @@ def _add_limits(add: Callable[..., argparse.Action]) -> None:
         type=_count,
         default=usual.snapshot_entries,
         metavar="N",
-        help="take a snapshot after this many entries",
+        help="take a snapshot after this many entries; 0 means no limit",
     )
     add(
         "--snapshot-bytes",
         type=_count,
         default=usual.snapshot_bytes,
         metavar="N",
-        help="take a snapshot after this many bytes of log",
+        help="take a snapshot after this many bytes of log; 0 means no limit",
     )
     add("--segment-bytes", type=_positive, default=usual.segment_bytes, metavar="N", help="size of the log's files")
     add("--chunk-bytes", type=_positive, default=usual.chunk_bytes, metavar="N", help="size of messages between nodes")
@@ -125,7 +125,13 @@ def _add_limits(add: Callable[..., argparse.Action]) -> None:
         metavar="N",
         help="number of client sessions to keep; must be equal on all nodes",
     )
-    add("--apply-per-tick", type=_count, default=0, metavar="N", help="apply at most this many entries per clock tick")
+    add(
+        "--apply-per-tick",
+        type=_count,
+        default=0,
+        metavar="N",
+        help="apply at most this many entries per clock tick; 0 means no limit",
+    )
 
 
 def _add_faults(add: Callable[..., argparse.Action]) -> None:

@@ -70,6 +70,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     - `status` is "ok", "fail" (the operation certainly had no effect) or "info" (indeterminate).
     - `version` is the register's version, if the reply had one.
     - `actual` is the value that a failed operation observed, such as the value that made a cas fail.
+    - `error` says why the operation did not succeed. The checker ignores a failed cas unless `error` is "mismatch" or
+      `actual` is set.
     - `echoed` means that `result` only repeats the argument. Some file formats record "no result" in this way.
 
     Times may be in any unit. An operation with a `call_time` but no `return_time` never returned, and is treated as
@@ -109,7 +111,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
 
     @property
     def returned(self) -> bool:
-        """Whether the operation completed with a known outcome, so that every linearization must include it."""
+        """Whether the outcome is known: "ok" or "fail". Meaningful only for an operation taken from a `History`."""
         return self.return_rank != NEVER
 
     def __str__(self) -> str:

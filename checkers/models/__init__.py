@@ -84,7 +84,7 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "list-append": list_append,
     "rw-register": rw_register,
 }
-"""The built-in models by name. Each function takes the initial value."""
+"""The built-in models by name. Each function takes the initial value, or None for the default."""
 
 
 def get(name: str, initial: object = None) -> Model:

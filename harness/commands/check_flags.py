@@ -31,7 +31,9 @@ class CheckFlags:
     """The options as they were typed."""
 
     model: Annotated[str, Flag(help="The model to check against; auto infers it from the operations.")] = AUTO
-    isolation: Annotated[str | None, Flag(help="Isolation level of transactions; default: strict-serializable.")] = None
+    isolation: Annotated[
+        str | None, Flag(help="Isolation level of transactions; default: the run's own, or else strict-serializable.")
+    ] = None
     consistency: Annotated[
         str | None,
         Flag(help="linearizable or eventual. With eventual, only the final reads of sets and counters are checked."),

@@ -26,7 +26,7 @@ def compare_command(
 ) -> None:
     """List new failures, resolved failures and performance regressions, in Markdown.
 
-    Exits with 1 if there is a new failure, 2 if either campaign is missing runs or has not finished.
+    Exits with 1 if there is a new failure, 2 if either campaign is incomplete or has no conclusive run.
     """
     from splitbrain.harness.campaign.audit_completeness import audit_campaign
     from splitbrain.harness.campaign.compare import compare_campaigns

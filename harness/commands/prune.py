@@ -21,7 +21,8 @@ def prune_command(
 ) -> None:
     """Delete old runs to keep the store within a budget, which limits their age or total size.
 
-    The files of valid runs are deleted first, then old failures. The newest campaign is never deleted.
+    Runs and campaigns that are too old are deleted, whatever their verdict. If the store is still too large, the files
+    of valid runs are deleted first, then the oldest failures. The newest campaign is never deleted.
 
     If a plan has a [store] table, that table sets the budget. Each campaign of the plan then prunes the store
     automatically, before and after the runs.
