@@ -311,7 +311,7 @@ class FieldMapper:
         value, key = None if is_result else by_role.get("value"), by_role.get("key")
         call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
         end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
-        if end.type == "fail" and str(_strip_colon(by_role.get("type") or by_role.get("result"))).lower() == "mismatch":
+        if end.type == "fail" and any(_is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
             end = replace(end, error="mismatch")  # the models look only at the error
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
 
@@ -327,7 +327,7 @@ class FieldMapper:
         if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
             kind, self.first_not_found = "ok", self.first_not_found or line
         if kind is None:
-            kind = "ok" if not _is_error(error) else "fail" if error == "mismatch" else "info"
+            kind = "ok" if not _is_error(error) else "fail" if _is_mismatch(error) else "info"
         status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
@@ -384,6 +384,11 @@ def _guess_failure_role(name: str, value: object) -> str | None:
 def _is_error(error: object) -> bool:
     """Return whether the value reports an error, as opposed to a placeholder such as `<nil>` or `None`."""
     return bool(error) and error != "-" and not (isinstance(error, str) and matches_name(error, NO_ERROR))
+
+
+def _is_mismatch(value: object) -> bool:
+    """Return whether the value is the word by which a cas reports that it found another value."""
+    return str(_strip_colon(value)).lower() == "mismatch"
 
 
 def _is_not_found(error: object) -> bool:

@@ -151,6 +151,9 @@ class LogParser:
         if record is not None:
             event = self._parser.parse(record, is_truncated=is_truncated)
             self._has_operation = True
+            may_lack_error = is_truncated and not record.continuation and event.type == "fail" and not event.error
+            if may_lack_error and self._is_2015_format and self._truncated_tail == "drop":
+                return  # without its error, a cas that timed out would count as a mismatch
             yield record.first[0], _normalize_cas_error(event, self._is_2015_format)
 
     def find_builder(self, prefix: bytes, has_tabs: bool) -> EventBuilder | None:

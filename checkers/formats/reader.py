@@ -5,7 +5,7 @@ Each format has its own module that turns lines into events.
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import chain, compress, islice
+from itertools import chain, compress, islice, pairwise
 from pathlib import Path
 
 import msgspec
@@ -97,6 +97,8 @@ def read(
     The `conventions` are the fields of `Conventions`, and `limits` bound the size of the input. Reading is charged to
     `meter`, the meter of the subsequent check, and raises BudgetExceededError when that runs out. Raises OSError, or
     HistoryError, which names the file and the line.
+
+    Use `load` to learn whether an invalid verdict would depend on a guess, or on a line that was dropped.
     """
     return load(path, msgspec.convert(conventions, Conventions), limits=limits, meter=meter).history
 
@@ -141,7 +143,8 @@ def _load(
     return replace(
         loaded,
         fields=unmapped_fields.describe_mapping(fields),
-        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields) or _describe_dropped_line(fields, loaded, order),
+        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields)
+        or _describe_dropped_line(fields, loaded.history, order),
         token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
@@ -154,12 +157,12 @@ def _load(
     )
 
 
-def _describe_dropped_line(fields: FieldMapper, loaded: LoadedHistory, order: Order) -> str:
+def _describe_dropped_line(fields: FieldMapper, history: History, order: Order) -> str:
     """Return an error message if an invalid verdict could be due to a dropped last line; otherwise "".
 
-    In a file that is ordered by time, that line need not be the latest event. It may be a write that others have read.
+    Unless events are in line order, that line need not be the latest event. It may be a write that others have read.
     """
-    if not fields.dropped_line or not (order == "time" or loaded.history.note == JOINED_LOGS_NOTE):
+    if not fields.dropped_line or (order != "time" and all(a.line <= b.line for a, b in pairwise(history))):
         return ""
     return (
         f"{fields.source}:{fields.dropped_line}: invalid without this line, which is cut off and may be an update that "

@@ -216,3 +216,10 @@ def test_a_last_line_can_be_dropped_wherever_it_is_cut(head, tmp_path):
     for end in range(data.rindex(b"\n") + 1, len(data)):
         path.write_bytes(data[:end])
         assert [op.status for op in formats.read(path, truncated_tail="drop")] == ["ok", "info"], data[:end]
+
+
+@pytest.mark.parametrize(("ending", "verdict"), [("", Verdict.VALID), ("\t", Verdict.VALID), ("\n", Verdict.INVALID)])
+def test_a_failed_cas_whose_error_may_be_cut_off_is_dropped(ending, verdict, tmp_path):
+    lines = [*OPERATIONS[:2], "0\t:invoke\t:cas\t[1 2]", "0\t:fail\t:cas\t[1 2]"]
+    path = file(tmp_path, "\n".join(f"INFO  jepsen.util - {line}" for line in lines) + ending)
+    assert check(formats.read(path, truncated_tail="drop"), "cas-register").verdict is verdict

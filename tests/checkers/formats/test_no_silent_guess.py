@@ -364,10 +364,10 @@ def test_numbers_in_lists_may_be_equal_only_as_numbers(expect):
     expect(table("f,value", "write,1.1", 'cas,"[1.10,2]"'), 254, "--numbers text")
 
 
-@pytest.mark.parametrize(("field", "word"), [("status", "mismatch"), ("status", "MISMATCH"), ("result", "mismatch")])
+@pytest.mark.parametrize("outcome", ["mismatch,,", "MISMATCH,,", ",mismatch,", "fail,mismatch,", ",,MISMATCH"])
 @pytest.mark.parametrize(("old", "code"), [(1, 1), (3, 0)])
-def test_a_cas_whose_outcome_is_mismatch_is_an_observation(expect, field, word, old, code):
-    text = table(f"f,value,{field}", "write,1,ok", f'cas,"[{old},2]",{word}')
+def test_a_cas_whose_outcome_is_mismatch_is_an_observation(expect, outcome, old, code):
+    text = table("f,value,status,result,error", "write,1,ok,,", f'cas,"[{old},2]",{outcome}')
     expect(text, code)
     expect(text, 0, options="--failed-cas ignore")
 
@@ -386,12 +386,14 @@ def test_true_acknowledges_an_addition_in_python(total, verdict):
 
 
 @pytest.mark.parametrize(("value", "code"), [(1, 0), (2, 254)])
-@pytest.mark.parametrize("has_events", [False, True])
-def test_a_dropped_line_that_may_be_an_early_write_causes_no_alarm(expect, has_events, value, code):
+@pytest.mark.parametrize("order", ["start", "time", "index"])
+def test_a_dropped_line_that_may_be_an_early_write_causes_no_alarm(expect, order, value, code):
     def record(process, f, value, start):
         op = {"process": process, "f": f, "value": value}
-        events = [op | {"type": "invoke", "time": start}, op | {"type": "ok", "time": start + 1}]
-        return [json.dumps(line) for line in (events if has_events else [op | {"start": start, "end": start + 1}])]
+        events = [op | {"type": "invoke", order: start}, op | {"type": "ok", order: start + 1}]
+        return [
+            json.dumps(line) for line in (events if order != "start" else [op | {"start": start, "end": start + 1}])
+        ]
 
     lines = [*record(0, "read", value, 5), *record(1, "write", 1, 1), record(1, "write", 2, 3)[0][:-5]]
     outcome = expect("\n".join(lines), code, options="--truncated-tail drop")
