@@ -86,7 +86,7 @@ def measure_scenario(case: Case, shrunk: dict[str, Any], directory: Path) -> str
 def run_exported_test(source: str, directory: Path) -> str:
     """Run the test with pytest. Return `passes`, `fails` if the run was invalid, or `inconclusive`."""
     (directory / "test_exported.py").write_text(source)
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_exported.py"]
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "test_exported.py"]
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=LONGEST_RUN_S, check=False)
     print(done.stdout[-1000:], file=sys.stderr)
     return (
