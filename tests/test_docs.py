@@ -88,7 +88,7 @@ def options_of(name: str) -> set[str]:
 @pytest.mark.parametrize("line", named("splitbrain"), ids=str)
 def test_the_command_and_its_options_exist(line):
     _, name, *rest = line.words
-    if name == "--help":
+    if name in ("--help", "--version"):
         return
     assert name in COMMANDS
     given = {word.split("=")[0] for word in rest if word.startswith("--")}
