@@ -28,6 +28,7 @@ from splitbrain.checkers.history.operation import (
     HistoryError,
     Process,
     Status,
+    is_mismatch,
 )
 from splitbrain.checkers.history.timestamp_parser import parse_timestamp
 
@@ -123,6 +124,7 @@ class FieldMapper:
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
         self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
+        self.unterminated_cas_line = 0  # the last line, if it is a failed cas whose error may be cut off
         self.final_events: set[tuple[int, Process]] = set()  # by line, those marked as FINAL
         self.are_operations: bool | None = None
         self.defaults: dict[str, str] = {}
@@ -216,7 +218,7 @@ class FieldMapper:
         kind, error = _strip_colon(by_role.get("type")), by_role.get("error")
         if self._has_returns and (translated := translate_kind(kind)):
             is_failure = translated == "ok" and _is_error(error)
-            kind = by_role["type"] = translated if not is_failure else "fail" if error == "mismatch" else "info"
+            kind = by_role["type"] = translated if not is_failure else "fail" if is_mismatch(error) else "info"
         if _is_event_type(kind) and _strip_colon(by_role.get("process")) != NEMESIS:
             self.calls.complete(by_role, kind, line)
 
@@ -311,7 +313,7 @@ class FieldMapper:
         value, key = None if is_result else by_role.get("value"), by_role.get("key")
         call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
         end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
-        if end.type == "fail" and any(_is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
+        if end.type == "fail" and any(is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
             end = replace(end, error="mismatch")  # the models look only at the error
         return [call, replace(end, index=MISSING, time=by_role.get("end"))]
 
@@ -327,7 +329,7 @@ class FieldMapper:
         if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
             kind, self.first_not_found = "ok", self.first_not_found or line
         if kind is None:
-            kind = "ok" if not _is_error(error) else "fail" if _is_mismatch(error) else "info"
+            kind = "ok" if not _is_error(error) else "fail" if is_mismatch(error) else "info"
         status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
@@ -384,11 +386,6 @@ def _guess_failure_role(name: str, value: object) -> str | None:
 def _is_error(error: object) -> bool:
     """Return whether the value reports an error, as opposed to a placeholder such as `<nil>` or `None`."""
     return bool(error) and error != "-" and not (isinstance(error, str) and matches_name(error, NO_ERROR))
-
-
-def _is_mismatch(value: object) -> bool:
-    """Return whether the value is the word by which a cas reports that it found another value."""
-    return str(_strip_colon(value)).lower() == "mismatch"
 
 
 def _is_not_found(error: object) -> bool:

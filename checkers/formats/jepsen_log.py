@@ -19,6 +19,7 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.formats.fields_to_events import FieldMapper
 from splitbrain.checkers.formats.jepsen_operation_lines import (
     LOOKS_LIKE_OPERATION,
     OPERATION,
@@ -33,7 +34,7 @@ from splitbrain.checkers.formats.jepsen_operation_lines import (
 )
 from splitbrain.checkers.formats.jsonl import TruncatedTail
 from splitbrain.checkers.history.file_limits import FileLimits
-from splitbrain.checkers.history.operation import Event, HistoryError
+from splitbrain.checkers.history.operation import Event, HistoryError, is_mismatch
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
 TIMESTAMP = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:\{\w+\}|Z|[+-]\d\d:?\d\d)?"
@@ -59,7 +60,9 @@ class JsonLine(msgspec.Struct):
 class LogParser:
     """Extracts the operations from the lines of a log. See `log_fast_path.LineParser`."""
 
-    def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
+    def __init__(
+        self, source: str, truncated_tail: TruncatedTail, limits: FileLimits, fields: FieldMapper | None = None
+    ) -> None:
         self._source, self._truncated_tail, self._limits = source, truncated_tail, limits
         self._parser = OperationParser(source, limits)
         self._decode_json = msgspec.json.Decoder(JsonLine).decode
@@ -67,6 +70,7 @@ class LogParser:
         self._is_2015_format = False
         self._has_operation = self._has_second_test = False
         self._is_empty = self._has_newline = True
+        self._fields = fields or FieldMapper(source)
 
     def feed(self, number: int, raw: bytes) -> Iterator[tuple[int, Event]]:
         """Process a line. If it starts a log entry, yield the event of the previous entry, if that was an operation.
@@ -152,8 +156,11 @@ class LogParser:
             event = self._parser.parse(record, is_truncated=is_truncated)
             self._has_operation = True
             may_lack_error = is_truncated and not record.continuation and event.type == "fail" and not event.error
-            if may_lack_error and self._is_2015_format and self._truncated_tail == "drop":
-                return  # without its error, a cas that timed out would count as a mismatch
+            if may_lack_error and self._is_2015_format and event.f == "cas":
+                # Without its error, a cas that timed out would count as a mismatch.
+                if self._truncated_tail == "drop":
+                    return
+                self._fields.unterminated_cas_line = record.first[0]
             yield record.first[0], _normalize_cas_error(event, self._is_2015_format)
 
     def find_builder(self, prefix: bytes, has_tabs: bool) -> EventBuilder | None:
@@ -189,4 +196,4 @@ def _normalize_cas_error(event: Event, is_2015_format: bool) -> Event:
     error = event.error or ""
     if is_2015_format:
         return replace(event, error=error or MISMATCH)
-    return replace(event, error=IGNORED if error in ("", MISMATCH) else error)
+    return replace(event, error=IGNORED if not error or is_mismatch(error) else error)

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import Budget, Meter, interruptible_by
+from splitbrain.checkers.budget import Budget, Meter, interruptible, interruptible_by
 from splitbrain.checkers.formats import (
     ambiguous_fields,
     independent_keys,
@@ -139,12 +139,12 @@ def _load(
     order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, order)
+        truncation = _describe_dropped_line(fields, loaded.history, order) or _describe_cut_cas(fields, conventions)
     ambiguous_fields.require_values(fields, loaded.history)
     return replace(
         loaded,
         fields=unmapped_fields.describe_mapping(fields),
-        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields)
-        or _describe_dropped_line(fields, loaded.history, order),
+        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields) or truncation,
         token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
@@ -162,11 +162,23 @@ def _describe_dropped_line(fields: FieldMapper, history: History, order: Order) 
 
     Unless events are in line order, that line need not be the latest event. It may be a write that others have read.
     """
-    if not fields.dropped_line or (order != "time" and all(a.line <= b.line for a, b in pairwise(history))):
+    if not fields.dropped_line:
+        return ""
+    if order != "time" and all(a.line <= b.line for a, b in pairwise(interruptible(history))):
         return ""
     return (
         f"{fields.source}:{fields.dropped_line}: invalid without this line, which is cut off and may be an update that "
         "other operations saw; complete the line, or delete it if it is a read"
+    )
+
+
+def _describe_cut_cas(fields: FieldMapper, conventions: Conventions) -> str:
+    """Return an error message if an invalid verdict could be due to a last line that lost its error; otherwise ""."""
+    if not fields.unterminated_cas_line or conventions.failed_cas != "auto":
+        return ""
+    return (
+        f"{fields.source}:{fields.unterminated_cas_line}: invalid, but the error of this failed cas may be cut off; "
+        "add a newline if the line is complete, or use --truncated-tail drop"
     )
 
 
@@ -321,8 +333,11 @@ def _parse(
         if allows_fast_path and not fields.must_see_every_record:
             return merge_small(edn_fast_path.parse_batches(blocks, fields, limits))
         return merge_small(singly(jepsen_edn.parse_events(lines, fields.source, limits, fields)))
-    parser_class = history_txt.HistoryTxtParser if form == "history-txt" else jepsen_log.LogParser
-    parser = parser_class(fields.source, tail, limits)
+    parser = (
+        history_txt.HistoryTxtParser(fields.source, tail, limits)
+        if form == "history-txt"
+        else jepsen_log.LogParser(fields.source, tail, limits, fields)
+    )
     if allows_fast_path:
         return merge_small(log_fast_path.parse_batches(blocks, parser, fields))
     return merge_small(singly(log_fast_path.parse_each_line(lines, parser)))

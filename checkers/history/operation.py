@@ -34,6 +34,11 @@ class HistoryError(ValueError):
         super().__init__(" ".join(message.splitlines()))  # names may contain line breaks
 
 
+def is_mismatch(error: object) -> bool:
+    """Return whether this is the word by which a cas reports that it found another value, in any spelling."""
+    return str(error).removeprefix(":").lower() == "mismatch"
+
+
 class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The invocation or the completion of an operation: one line of a history file.
 

@@ -23,7 +23,15 @@ from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.history.mixed_time_formats import TimeFormats
-from splitbrain.checkers.history.operation import MISSING, NEMESIS, UNKNOWN_PROCESS, Event, HistoryError, Key
+from splitbrain.checkers.history.operation import (
+    MISSING,
+    NEMESIS,
+    UNKNOWN_PROCESS,
+    Event,
+    HistoryError,
+    Key,
+    is_mismatch,
+)
 from splitbrain.checkers.history.timestamp_parser import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
 from splitbrain.checkers.kernels.c_types import Words, make_array
 
@@ -269,7 +277,8 @@ class Recording:
                 raise HistoryError(f"{self.source}:{line}: version {version} is out of range") from None
         if self.error is not None or errors.count(UNSET) < count:
             self.error = self._ensure_column(self.error, "i", 0, before)
-            self.error.extend(array("i", [self.errors[error] for error in errors]))
+            codes = {error: self.errors["mismatch" if is_mismatch(error) else error] for error in dict.fromkeys(errors)}
+            self.error.extend(array("i", [codes[error] for error in errors]))
         if self.actual is not None or actuals.count(UNSET) < count:
             self.actual = self._ensure_column(self.actual, "q", UNSET_CODE, before)
             self.actual.extend(self._encode_values("actual", lines, actuals))

@@ -404,3 +404,37 @@ def test_a_violation_before_a_dropped_event_stands(expect):
     operations = [{"process": 0, "f": "write", "value": 1}, {"process": 0, "f": "read", "value": 2}]
     lines = [json.dumps(op | {"type": kind}) for op in operations for kind in ("invoke", "ok")]
     expect("\n".join([*lines, lines[0][:-5]]), 1, options="--truncated-tail drop")
+
+
+@pytest.mark.parametrize("error", ["mismatch", "MISMATCH", ":mismatch"])
+@pytest.mark.parametrize(("call", "ok", "fail"), [("invoke", "ok", "fail"), ("call", "return", "return")])
+@pytest.mark.parametrize(("old", "code"), [(1, 1), (3, 0)])
+def test_an_event_may_spell_mismatch_in_any_case(expect, error, call, ok, fail, old, code):
+    def cas(old):
+        op = {"process": 0, "f": "cas", "value": [old, 2]}
+        return [op | {"type": call}, op | {"type": fail, "error": error}]
+
+    write = [{"type": kind, "process": 0, "f": "write", "value": 1} for kind in (call, ok)]
+    text = "\n".join(map(json.dumps, [*write, *cas(4), *cas(old)]))  # the second cas takes the fast path
+    expect(text, code)
+    expect(text, 0, options="--failed-cas ignore")
+
+
+def log_failed_cas(prefix, old):
+    lines = [":invoke\t:write\t1", ":ok\t:write\t1", f":invoke\t:cas\t[{old} 2]", f":fail\t:cas\t[{old} 2]"]
+    return "\n".join(f"{prefix} 0\t{line}" for line in lines)
+
+
+@pytest.mark.parametrize("ending", ["", "\t:mismatch\n", "\t:MISMATCH\n"])
+def test_a_failed_cas_in_a_recent_jepsen_log_is_ignored(expect, ending):
+    expect(log_failed_cas("INFO\t[jepsen worker 0] jepsen.util:", 1) + ending, 0)
+
+
+@pytest.mark.parametrize("ending", ["", "\t"])
+def test_a_failed_cas_whose_error_may_be_cut_off_causes_no_alarm(expect, ending):
+    text = log_failed_cas("INFO  jepsen.util -", 1) + ending
+    expect(text, 254, "h:4: invalid, but the error")
+    expect(f"{text}\n", 1)
+    expect(text, 0, options="--truncated-tail drop")
+    expect(text, 1, options="--failed-cas observe")
+    expect(log_failed_cas("INFO  jepsen.util -", 3) + ending, 0)
