@@ -87,9 +87,9 @@ def check(
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
     - `meter` tracks a budget that earlier work, such as reading a file, has partly spent. It replaces `budget` and
       `clock`.
-    - `survey` is needed if `history` is an excerpt. It lists the types of the values in the full history. These decide
-      who is blamed for a reply of the wrong type, such as a string from a counter. If other replies are numbers, the
-      system returned corrupt data. If none is, the client probably recorded the replies incorrectly.
+    - `survey` is needed if `history` is an excerpt, and lists the types of the values in the full history. The checker
+      uses it to explain a reply of the wrong type. Suppose a counter returns a string. If other replies are numbers,
+      the system returned corrupt data. If no reply is a number, the client probably recorded the replies incorrectly.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """

@@ -74,8 +74,9 @@ class Hints:
     per_key: bool | None = None
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
-    locality). With False, all keys share one state. None acts as True, unless `step` reads `operation.key`. Such a
-    `step` might be keeping several keys in one state, so the history is checked twice: key by key, and as a whole.
+    locality). With False, all keys share one state. None normally acts as True. But a `step` that reads `operation.key`
+    might keep several keys in one state, so with None its history is checked both key by key and as a whole. If one
+    verdict is valid and the other invalid, `check` raises a ModelError that asks you to set `per_key`.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -121,8 +122,9 @@ class Hints:
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
     """Lets the search merge equivalent states. Given all operations of the history, it returns a function
     `normalize(state)`, which gives the state's canonical form. Two states may share a form only if they allow exactly
-    the same sequences of the history's operations. `normalize` may also return ILLEGAL for a state that cannot occur in
-    any linearization.
+    the same sequences of the history's operations. For example, if the only `get` of a `kv` key returns "ab", the
+    states "x" and "y" are equivalent: no `append` can turn either into "ab". `normalize` may also return ILLEGAL for a
+    state that cannot occur in any linearization.
     """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None
@@ -133,11 +135,11 @@ class Hints:
     """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Returns the values that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. To make a
-    counterexample smaller, the checker deletes all operations on one value at once. If one operation involves both 5
-    and 6, the operations on both values are deleted together. Choose the values so that a linearizable history is still
-    linearizable after any such deletion. Return () for an operation that can always be deleted, and None for one that
-    must never be deleted.
+    """Tells the checker which operations to delete together when it makes a counterexample smaller. Returns the values
+    that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. All operations on 5 then form one
+    group. An operation that involves both 5 and 6 joins their two groups into one. Deleting whole groups from a
+    linearizable history must leave the history linearizable. Return () for an operation that can always be deleted, and
+    None for one that must never be deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
@@ -159,8 +161,9 @@ class Hints:
     """
 
     relaxed: "Model | None" = field(default=None, compare=False)
-    """A weaker model in which an update does not depend on the previous state: for example, a cas may succeed whatever
-    the register holds. The weaker model must accept every history that the original model accepts.
+    """A weaker model that lets a counterexample from `find_anomaly` omit the writes that made its updates possible. In
+    this model, an update does not depend on the previous state: for example, a cas may succeed whatever the register
+    holds. The weaker model must accept every history that the original model accepts.
     """
 
     find_anomaly: Callable[[Sequence[Operation]], "Anomaly | None"] | None = field(default=None, compare=False)

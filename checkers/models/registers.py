@@ -16,10 +16,10 @@ RELAXED_NAME = "cas-register whose cas need not match"
 
 
 def saw_mismatch(operation: Operation) -> bool:
-    """Return true for a cas that did not find the expected value, and for every operation that did not fail.
+    """Return whether the checker must consider an operation. This is the `Model.observes` of registers with cas.
 
-    Any other failed operation reveals nothing about the register. The models of registers with cas use this function as
-    their `Model.observes`.
+    The answer is true for every "ok" or "info" operation. It is also true for a cas that failed because the register
+    held a different value. Any other failed operation reveals nothing about the register.
     """
     if operation.status != "fail":
         return True

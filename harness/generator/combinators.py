@@ -395,9 +395,9 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    `generator` receives only the events of the chosen threads. While it waits after answering `Later` or PENDING, an
-    event on another thread does not cause a call of its `next`. Such extra calls could consume random numbers, and so
-    change its later choices.
+    `generator` receives only the events of the chosen threads, so that other threads cannot change its random choices.
+    Each call of `next` may consume random numbers. So after `generator` answers `Later` or PENDING, `next` is called
+    again only when a chosen thread has an event, or when the time given in `Later` arrives.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """

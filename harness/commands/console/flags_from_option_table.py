@@ -94,5 +94,5 @@ def _build_parameter(option: options.Option, kind: object, default: object, text
 
 def _format_help(option: options.Option) -> str:
     choices = f": {join_alternatives(option.choices)}" if 0 < len(option.choices) <= _MAX_LISTED_CHOICES else ""
-    where = f" ({join_alternatives(option.environments)} only)" if option.environments else ""
-    return f"{option.help}{choices}{where}."
+    where = f" This option applies only to {join_alternatives(option.environments)}." if option.environments else ""
+    return f"{option.help}{choices}.{where}"
