@@ -66,6 +66,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `ignored` names the fields without a role, `possible_keys` those that may be part of the key, and
       `possible_result` one that may hold results. `field_names` has the field of each role.
     - `ambiguous_number` is the line and the text of a CSV cell that may equal another cell only as a number.
+    - `unterminated_cas_line` is the last line, if it counts as a cas mismatch although its error may be cut off.
     - `reload` reads the file again with other `conventions`, charging a meter.
     """
 
@@ -85,6 +86,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     possible_result: str | None = None
     field_names: dict[str, str] = {}
     ambiguous_number: tuple[int, str] | None = None
+    unterminated_cas_line: int = 0
     conventions: Conventions = DEFAULT_CONVENTIONS
     reload: "Callable[[Conventions, Meter | None], LoadedHistory] | None" = None
 
@@ -139,7 +141,7 @@ def _load(
     order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, order)
-        truncation = _describe_dropped_line(fields, loaded.history, order) or _describe_cut_cas(fields, conventions)
+        truncation = _describe_dropped_line(fields, loaded.history, order)
     ambiguous_fields.require_values(fields, loaded.history)
     return replace(
         loaded,
@@ -152,6 +154,7 @@ def _load(
         possible_result=ambiguous_fields.find_possible_result(fields),
         field_names=fields.names,
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
+        unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
         conventions=conventions,
         reload=reload,
     )
@@ -169,16 +172,6 @@ def _describe_dropped_line(fields: FieldMapper, history: History, order: Order) 
     return (
         f"{fields.source}:{fields.dropped_line}: invalid without this line, which is cut off and may be an update that "
         "other operations saw; complete the line, or delete it if it is a read"
-    )
-
-
-def _describe_cut_cas(fields: FieldMapper, conventions: Conventions) -> str:
-    """Return an error message if an invalid verdict could be due to a last line that lost its error; otherwise ""."""
-    if not fields.unterminated_cas_line or conventions.failed_cas != "auto":
-        return ""
-    return (
-        f"{fields.source}:{fields.unterminated_cas_line}: invalid, but the error of this failed cas may be cut off; "
-        "add a newline if the line is complete, or use --truncated-tail drop"
     )
 
 

@@ -10,7 +10,7 @@ from msgspec import UNSET
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, freeze
-from splitbrain.checkers.history.operation import STATUSES, HistoryError, Operation
+from splitbrain.checkers.history.operation import STATUSES, HistoryError, Operation, is_mismatch
 
 
 def validate_operation(op: Operation, source: str, number: int) -> Operation:
@@ -21,7 +21,7 @@ def validate_operation(op: Operation, source: str, number: int) -> Operation:
     problem = _find_problem(op)
     if problem:
         raise HistoryError(f"{source}: operation {number} ({op}) {problem}")
-    changes: dict[str, Any] = {}
+    changes: dict[str, Any] = {"error": "mismatch"} if op.error and is_mismatch(op.error) else {}
     try:
         for name, value in (("value", op.value), ("result", op.result), ("actual", op.actual), ("key", op.key)):
             if type(value) not in PLAIN:

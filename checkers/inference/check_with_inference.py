@@ -5,7 +5,7 @@ whose message names the flag that resolves the ambiguity.
 """
 
 import dataclasses
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -116,6 +116,7 @@ class ModelCheck(Struct, frozen=True):
         blocked, window = outcome.result.violation.blocked, outcome.result.violation.window
         if (
             ambiguity := self.loaded.ambiguity_if_invalid
+            or self._find_truncated_cas(window)
             or self._find_ambiguous_argument(blocked, name)
             or self._find_ambiguous_reply(window, outcome.name)
         ):
@@ -258,6 +259,19 @@ class ModelCheck(Struct, frozen=True):
                 survey=survey,
             )
         return ModelResult(name, result, ((result, model),))
+
+    def _find_truncated_cas(self, window: Sequence[Operation]) -> str:
+        """Return an error message if the counterexample has a failed cas whose error may be cut off; otherwise ""."""
+        history, line = self.loaded.history, self.loaded.unterminated_cas_line
+        if not line:
+            return ""
+        cas = max((op for op in history if op.returned), key=lambda op: op.return_rank)
+        if all(op.line != cas.line for op in window):
+            return ""
+        return (
+            f"{history.source}:{line}: invalid, but the error of this failed cas may be cut off; "
+            "add a newline if the line is complete, or use --truncated-tail drop"
+        )
 
     def _find_ambiguous_argument(self, read: Operation, name: str) -> str:
         """Return an error message if a read has an argument that the guessed model ignores; otherwise ""."""

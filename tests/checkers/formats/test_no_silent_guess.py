@@ -438,3 +438,15 @@ def test_a_failed_cas_whose_error_may_be_cut_off_causes_no_alarm(expect, ending)
     expect(text, 0, options="--truncated-tail drop")
     expect(text, 1, options="--failed-cas observe")
     expect(log_failed_cas("INFO  jepsen.util -", 3) + ending, 0)
+
+
+def test_a_cut_off_cas_does_not_excuse_another_violation(expect):
+    prefix = "INFO  jepsen.util -"
+    expect(f"{log_failed_cas(prefix, 1)}\n{log_failed_cas(prefix, 3)}", 1)
+
+
+@pytest.mark.parametrize(("error", "verdict"), [("MISMATCH", "invalid"), (":mismatch", "invalid"), ("busy", "valid")])
+def test_an_operation_may_spell_mismatch_in_any_case(error, verdict):
+    write = Operation(process=0, f="write", value=1, call_time=0, return_time=1)
+    cas = Operation(process=0, f="cas", value=(1, 2), status="fail", error=error, call_time=2, return_time=3)
+    assert check([write, cas], "cas-register").verdict == verdict
