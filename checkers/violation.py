@@ -31,8 +31,8 @@ class Violation:
     """Explains why a history is not linearizable.
 
     - `blocked` is the first operation, by return time, that cannot be linearized.
-    - `prefix` is a non-linearizable prefix: every operation called before `blocked` returned, with pending operations
-      marked as indeterminate. It is the shortest such prefix, unless the history is very long or the budget ran out.
+    - `prefix` is the history up to the return of `blocked`, with the operations still pending marked as indeterminate.
+      It is not linearizable. It is the shortest such prefix, unless the history is very long or the budget ran out.
     - `states` are all the states that were possible just before `blocked` returned; empty if they were not computed.
     - `window` is the counterexample: a subset of `prefix` that is non-linearizable on its own.
     - `judge` is the model that rejects `window`: either the model that was checked, or a weaker variant of it.
@@ -79,9 +79,9 @@ class Violation:
 
     @property
     def misfit(self) -> str:
-        """A sentence about the operation `blocked`, such as "2: read -> 1 cannot be placed.", followed by `statement`.
+        """A message that names the operation that cannot be linearized (`blocked`), and then says why (`statement`).
 
-        Tests may rely on how this message begins.
+        Tests may rely on the form of its first sentence, as in "2: read -> 1 cannot be placed."
         """
         return f"{self.blocked} cannot be placed. {self.statement}"
 

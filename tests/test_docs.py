@@ -350,6 +350,17 @@ def test_links_lead_to_files_and_headings_that_exist(page):
     assert [link for link in links_of(page) if is_broken(link)] == []
 
 
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_the_site_nests_lists_and_tables_as_github_does(page):
+    """MkDocs needs an indentation of four spaces, whereas GitHub accepts two."""
+    markdown = pytest.importorskip("markdown")
+    pytest.importorskip("pymdownx")
+    tags = re.compile(r"</?(?:ul|ol|li|table|pre)\b")
+    on_github = MarkdownIt().enable("table").render(page.read_text())
+    on_site = markdown.markdown(page.read_text(), extensions=["tables", "pymdownx.superfences"])
+    assert tags.findall(on_site) == tags.findall(on_github)
+
+
 @pytest.mark.parametrize("page", REFERENCE, ids=lambda page: page.name)
 def test_generated_headings_have_distinct_anchors(page):
     """Anchors ignore case, so a link to `nemesis` could lead to `NEMESIS`."""

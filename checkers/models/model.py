@@ -74,9 +74,10 @@ class Hints:
     per_key: bool | None = None
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
-    locality). With False, all keys share one state. None normally acts as True. But a `step` that reads `operation.key`
-    might keep several keys in one state, so with None its history is checked both key by key and as a whole. If one
-    verdict is valid and the other invalid, `check` raises a ModelError that asks you to set `per_key`.
+    locality). With False, all keys share one state. None acts as True, unless the function `step` reads
+    `operation.key`. In that case the model might keep several keys in one state, so `check` checks the history twice:
+    key by key, and as a whole. If one verdict is valid and the other invalid, `check` raises a ModelError that asks you
+    to set `per_key`.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -135,11 +136,11 @@ class Hints:
     """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Tells the checker which operations to delete together when it makes a counterexample smaller. Returns the values
-    that an operation involves, such as `(5,)` for an enqueue or a dequeue of 5. All operations on 5 then form one
-    group. An operation that involves both 5 and 6 joins their two groups into one. Deleting whole groups from a
-    linearizable history must leave the history linearizable. Return () for an operation that can always be deleted, and
-    None for one that must never be deleted.
+    """Lets the checker make a counterexample smaller by deleting groups of related operations. Return the values that
+    the operation involves, such as `(5,)` for an enqueue or a dequeue of 5. Return `()` if the operation can always be
+    deleted, or None if it must never be deleted. Operations that share a value belong to the same group, so an
+    operation with `(5, 6)` merges the groups of 5 and 6. Choose the values so that a linearizable history stays
+    linearizable when whole groups are deleted.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
@@ -161,14 +162,14 @@ class Hints:
     """
 
     relaxed: "Model | None" = field(default=None, compare=False)
-    """A weaker model that lets a counterexample from `find_anomaly` omit the writes that made its updates possible. In
-    this model, an update does not depend on the previous state: for example, a cas may succeed whatever the register
-    holds. The weaker model must accept every history that the original model accepts.
+    """A weaker model that keeps the counterexamples from `find_anomaly` small. In this model, an update does not depend
+    on the previous state. For example, a cas from 1 to 2 may succeed whatever the register holds, so a counterexample
+    with this cas can omit the write of 1. The weaker model must accept every history that the original model accepts.
     """
 
     find_anomaly: Callable[[Sequence[Operation]], "Anomaly | None"] | None = field(default=None, compare=False)
-    """Returns a few operations that contradict each other, found by rules rather than search, or None. It may miss
-    contradictions, but the operations that it returns must not be linearizable.
+    """Looks for a contradiction by rules rather than search. Returns the few operations involved, or None if it finds
+    none. It may miss a contradiction, but any that it reports must be real: the operations cannot be linearized.
     """
 
 
@@ -184,7 +185,9 @@ class Model(Hints):
     initial: State
     step: Step
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
-    """`(name,)` if this model was returned by `Model.projected(name)`, and otherwise empty. Do not set it yourself."""
+    """The part of the state that this model checks, such as one element of a set. The value is `(name,)` in a model
+    that `Model.projected(name)` returned, and empty in any other model. Do not set it yourself.
+    """
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
     """The model as first constructed. `dataclasses.replace` copies this field, which lets `validating_wrapper`
     detect inherited hints that may not hold for the modified model.

@@ -13,7 +13,7 @@ from splitbrain.checkers.models.set_contains_anomalies_and_order import order_by
 
 
 def set_model(initial: object = None) -> Model:
-    """Return a set: `add` or `remove` an element, ask whether it `contains` one, `read` all of them in any order."""
+    """Return a model of a set, with `add`, `remove`, `contains` and `read`. A read lists all elements in any order."""
     start = as_elements(freeze_initial("set", initial))
     return Model(
         "set",

@@ -395,9 +395,8 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    `generator` receives only the events of the chosen threads, so that other threads cannot change its random choices.
-    Each call of `next` may consume random numbers. So after `generator` answers `Later` or PENDING, `next` is called
-    again only when a chosen thread has an event, or when the time given in `Later` arrives.
+    `generator` receives only the events of the chosen threads. While it is waiting, events on other threads do not wake
+    it, so they cannot make it consume random numbers.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """

@@ -34,8 +34,8 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     - `end_ns` is None if the fault lasts until the run ends.
     - `asked` holds the requested options, such as `{"target": "leader"}` for a kill or `{"shape": "bridge"}` for a
       partition, including any numeric parameters.
-    - `resolved` describes what was actually injected, such as which nodes were affected. If it is None, the nodes are
-      chosen when the fault begins.
+    - `resolved` says exactly what to inject, such as which nodes to kill. In a recorded schedule, it holds what was
+      actually injected. Leave it as None to let the harness choose the nodes when the fault begins.
     - `lasting` marks a persistent fault. Such a fault begins after all others have ended, and the cluster must recover
       while the fault is still active.
 
