@@ -2,9 +2,9 @@
 
     python benchmarks/checker.py [CASE...] [--etcd DIR] [--kv DIR] [--baseline PYTHON] [--peer COMMAND] [--json]
 
-A CASE is the name of a case or of a family, as `--list` shows them. The figures are CPU seconds and peak memory of the
-fastest run. The exit code is 1 if any checker gives a wrong verdict, or if splitbrain gives none. docs/benchmarks.md
-describes the method, and what a peer must read and print.
+A CASE is the name of a case or of a family, as `--list` shows them. The figures are the elapsed seconds, CPU seconds
+and peak memory of the run with the least CPU time. The exit code is 1 if any checker gives a wrong verdict, or if
+splitbrain gives none. docs/benchmarks.md describes the method, and what a peer must read and print.
 """
 
 import argparse
@@ -26,7 +26,7 @@ from timed_process import TimedProcess, run_timed
 
 CUSTOM_MODEL_SCRIPT = Path(__file__).with_name("account_model.py")
 WARM_UP_CASE = "typical/cas-100k"
-COLUMN_WIDTH = 22
+COLUMN_WIDTH = 30
 
 
 @dataclass(frozen=True)
@@ -34,6 +34,7 @@ class Measurement:
     """The cost of one command. With a `problem`, the command did not do the whole work, so it cannot be compared."""
 
     cpu_s: float
+    wall_s: float
     peak_mb: int
     problem: str | None
 
@@ -133,10 +134,10 @@ def measure_case(case: Case, checkers: Mapping[str, Checker], repeat: int, timeo
             if name in best and best[name].problem:
                 continue
             if case.options and isinstance(checker, Peer):  # the protocol has no options
-                best[name] = Measurement(0, 0, "unsupported")
+                best[name] = Measurement(0, 0, 0, "unsupported")
                 continue
             process, verdicts = checker.check(case, list(expected), timeout_s)
-            run = Measurement(process.cpu_s, process.peak_mb, find_problem(process, verdicts, expected))
+            run = Measurement(process.cpu_s, process.wall_s, process.peak_mb, find_problem(process, verdicts, expected))
             if name not in best or run.problem or run.cpu_s < best[name].cpu_s:
                 best[name] = run
     return best
@@ -155,7 +156,7 @@ def has_failed(row: Mapping[str, Measurement]) -> bool:
 
 
 def format_row(row: Mapping[str, Measurement]) -> list[str]:
-    cells = [run.problem or f"{run.cpu_s:.2f} s, {run.peak_mb} MB" for run in row.values()]
+    cells = [run.problem or f"{run.wall_s:.2f} s, CPU {run.cpu_s:.2f} s, {run.peak_mb} MB" for run in row.values()]
     return [*cells, str(compute_speed_up(row) or "")]
 
 

@@ -87,7 +87,7 @@ def test_checkers_must_agree_where_either_verdict_is_possible(load):
 
 def test_a_command_with_a_problem_has_no_speed_up(load):
     checker = load("checker")
-    fast, slow, killed = (checker.Measurement(*one) for one in ((1, 1, None), (3, 1, None), (9, 1, "timeout")))
+    fast, slow, killed = (checker.Measurement(*one) for one in ((1, 1, 1, None), (3, 2, 1, None), (9, 9, 1, "timeout")))
     assert checker.compute_speed_up({"splitbrain": fast, "baseline": slow}) == 3
     assert checker.compute_speed_up({"splitbrain": fast, "baseline": killed}) is None
 

@@ -211,7 +211,9 @@ def test_what_is_quick_can_be_done_as_it_is_written(document, tmp_path):
         assert done.stdout
 
 
-_NOT_HERE = re.compile(r"make (demo|test|setup|wheel)|\.whl|--env (attach|auto|docker|ssh)|python -m splitbrain.raft_impl")
+_NOT_HERE = re.compile(
+    r"make (demo|test|setup|wheel)|\.whl|--env (attach|auto|docker|ssh)|python -m splitbrain.raft_impl"
+)
 """What takes a cluster or minutes, or has been done: the tests run in what `make setup` has made."""
 
 
