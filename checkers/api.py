@@ -73,7 +73,7 @@ def check(
 
     - `history` holds operations or events. Events are sorted by `index`; if any lacks one, they keep the given order.
     - `model` is a `Model`, or the name of a built-in one. The models `bank`, `total-queue` and `log` check weaker
-      promises than linearizability, and the result says which.
+      promises than linearizability, and the result says which promises were checked.
     - `budget` limits the whole check, not each key. If the budget runs out, the verdict is unknown.
     - `engine` selects the algorithm: "auto", "register", "search" or "reference".
     - `all_keys=True` checks every key, instead of stopping at the first violation. Keys are checked separately if the
@@ -87,9 +87,10 @@ def check(
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
     - `meter` tracks a budget that earlier work, such as reading a file, has partly spent. It replaces `budget` and
       `clock`.
-    - `survey` is needed if `history` is an excerpt, and lists the types of the values in the full history. The checker
-      uses it to explain a reply of the wrong type. Suppose a counter returns a string. If other replies are numbers,
-      the system returned corrupt data. If no reply is a number, the client probably recorded the replies incorrectly.
+    - `survey` lists the types of the values in the full history, and is needed if `history` is an excerpt. The checker
+      uses these types to explain a reply of the wrong type. Suppose a counter returns a string. If other replies are
+      numbers, the system returned corrupt data. If no reply is a number, the client probably recorded the replies
+      incorrectly.
 
     Raises HistoryError or ModelError for input that cannot be checked.
     """

@@ -17,7 +17,9 @@ GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append
 
 
 def kv(initial: object = None) -> Model:
-    """Return a map of keys to strings with `get`, `put` and `append`. Keys start as "" and are checked separately."""
+    """Return a model of a map from keys to strings. Its operations are `get`, `put` and `append`. Each key starts with
+    the value "" and is checked separately.
+    """
     start = _initial_string("kv", initial)
     return Model(
         "kv",

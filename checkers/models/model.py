@@ -96,18 +96,19 @@ class Hints:
     """
 
     versioned: bool = False
-    """The state is a pair (value, number of updates so far). Replies report that number as their `version`."""
+    """If True, the state is a pair (value, number of updates so far). Replies report that number as their `version`."""
 
     reads_change_state: bool = False
     """Whether the operations in `reads` may change the model's state by revealing something that was unknown. For
-    example, the model `bank` can learn the total amount of money from the first read. An indeterminate read still
-    constrains nothing.
+    example, the model `bank` can learn the total amount of money from the first read. Even with True, an indeterminate
+    read reveals nothing about the state.
     """
 
     appends: frozenset[str] = frozenset()
     """Names of operations that append their value to a string. Setting this hint declares that the state is a string.
     The operations in `reads` must return the whole string, and those in `overwrites` must replace the string with their
-    value. Only successful reads may reveal anything about the string, so there must be no compare-and-set.
+    value. Successful reads must be the only operations that reveal anything about the string, so there must be no
+    compare-and-set.
     """
 
     footprint: Callable[[Operation], Hashable] | None = None
@@ -121,11 +122,11 @@ class Hints:
     """
 
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
-    """Lets the search merge equivalent states. Given all operations of the history, it returns a function
+    """Lets the search merge equivalent states. Given all operations of the history, `normalizer` returns a function
     `normalize(state)`, which gives the state's canonical form. Two states may share a form only if they allow exactly
     the same sequences of the history's operations. For example, if the only `get` of a `kv` key returns "ab", the
-    states "x" and "y" are equivalent: no `append` can turn either into "ab". `normalize` may also return ILLEGAL for a
-    state that cannot occur in any linearization.
+    states "x" and "y" are equivalent. That `get` is illegal in both states, and stays illegal whatever is appended.
+    `normalize` may also return ILLEGAL for a state that cannot occur in any linearization.
     """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None
@@ -157,8 +158,8 @@ class Hints:
 
     with_gaps: "Model | None" = None
     """A weaker model that tolerates missing operations, so that the checker may delete any operation from a
-    counterexample. For example, a register's version may skip numbers in this model. The weaker model must accept every
-    subset of the operations of a linearizable history.
+    counterexample. For example, the weaker model may let a register's version skip numbers. The weaker model must
+    accept every subset of the operations of a linearizable history.
     """
 
     relaxed: "Model | None" = field(default=None, compare=False)
@@ -299,8 +300,8 @@ class Projections(NamedTuple):
 
     - `names(operation)` returns the names of the parts that the operation reads or changes.
     - `model(name)` returns the model of a part.
-    - `project(name, operation)` translates the operation into an operation of that part's model. It returns None if the
-      operation does not involve the part.
+    - `project(name, operation)` translates the operation into an operation of the named part's model. It returns None
+      if the operation does not involve the part.
     """
 
     names: Callable[[Operation], Iterable[Hashable]]

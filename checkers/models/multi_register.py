@@ -60,8 +60,8 @@ def multi_register(initial: object = None) -> Model:
     - `read` returns such pairs for the registers that it read.
     - `txn` takes a list of reads and writes, such as `[["r", "x", 1], ["w", "y", 2]]`.
 
-    `initial` gives the starting values, also as pairs. Any other register starts as null. A map such as `{"x": 1}` may
-    replace any list of pairs.
+    `initial` gives the starting values, also as pairs. A register that is not in `initial` starts as null. Any list of
+    pairs can also be written as a map, such as `{"x": 1}`.
     """
     pairs = [*initial.items()] if isinstance(initial, Mapping) else [] if initial is None else initial
     frozen = freeze_initial("multi-register", pairs)

@@ -27,7 +27,8 @@ def total_queue(initial: object = None) -> Model:
 def log(initial: object = None) -> Model:
     """Return a log: `append` returns the offset of its value, and `poll` of an offset returns [[offset, value], ...].
 
-    It also has the operations of Jepsen's and Maelstrom's `kafka` workloads. No value may be appended to a key twice.
+    The model also has the operations of Jepsen's and Maelstrom's `kafka` workloads. No value may be appended to a key
+    twice.
     """
     return _build_model(LOG, initial, LOG_OPERATIONS)
 

@@ -81,11 +81,11 @@ def replay_command(
     If the recording or the replay uses real nodes, only the faults are repeated, so the failure may not recur. Use
     --times to replay several times and count how many replays fail.
 
-    A replay injects faults at the recorded times into the recorded nodes, or follows the run's scenario if it had one.
+    A replay injects faults into the recorded nodes at the recorded times, or follows the scenario if the run had one.
     If you repeat a simulated run with --times, however, each replay after the first gets a new seed and new faults.
 
     Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
-    this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact still gives 254.
+    this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact always gives 254.
     """
     terminal = Terminal(json)
     try:

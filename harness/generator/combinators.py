@@ -44,7 +44,8 @@ class Generator(Protocol):
     """
 
     def next(self, context: Context) -> Step | None:
-        """Return a pair of an answer and the generator to use next, or None if there are no more operations.
+        """Return a pair: an answer that says what to do, and the generator to use next. Return None if there are no
+        more operations.
 
         The answer is `context.invocation(...)` to start an operation now, `Later` to wait until a given time, or
         PENDING to wait for an event.
@@ -349,7 +350,7 @@ class Stagger(Struct, frozen=True):
     Jepsen's `stagger`, and `least=1` gives equal gaps, like Jepsen's `delay`.
 
     `together` is the fraction of operations that follow the previous one without a gap, to create contention. The other
-    gaps grow to keep the average.
+    gaps grow to keep the average gap at `seconds`.
 
     `next_ns` is internal state; do not pass it.
     """
@@ -497,8 +498,8 @@ class PerKey(Struct, frozen=True):
     """Divides the threads into groups of `group_size`, each of which works on its own key.
 
     `make(key)` returns the generator for a key. That generator must put the key in its operations, as in
-    `Template("read", key)`. When it is exhausted, its group moves to the next unused key. This corresponds to Jepsen's
-    `independent/concurrent-generator`.
+    `Template("read", key)`. When the generator is exhausted, its group of threads moves to the next unused key. This
+    corresponds to Jepsen's `independent/concurrent-generator`.
 
     `groups`, `generators` and `next_key` are internal state; do not pass them.
     """

@@ -18,7 +18,9 @@ class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
 
 
 class Indefinite(Exception):  # noqa: N818
-    """Raised by a client if the outcome is unknown: the operation may have taken effect, may do so later, or never."""
+    """Raised by a client if the outcome is unknown: the operation may have taken effect, may do so later, or may never
+    do so.
+    """
 
 
 def is_listed_as_definite(error: BaseException, definite: Iterable[type[BaseException]]) -> bool:

@@ -98,7 +98,7 @@ class Recorder:
 
         The operation is named after the function, unless you pass a name, as in `@recorder.record("read")`. An argument
         named `key` becomes the operation's key, and all other arguments become its value. The function may be a
-        coroutine or a generator. For a generator, the recorded result is the list of the values that it yields.
+        coroutine or a Python generator. For a generator, the recorded result is the list of the values that it yields.
         """
         if isinstance(function, str):
             return lambda decorated: _wrap_function(self, decorated, function)
