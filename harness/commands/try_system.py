@@ -45,7 +45,13 @@ _NAME_WIDTH = 10
 def _select_shared_parameters() -> Mapping[str, Parameter]:
     """Return the options of `splitbrain run` that also apply to a smoke test, with fewer nodes by default."""
     shared = {name: parameter for name, parameter in option_parameters().items() if name not in _EXCLUDED_OPTIONS}
-    return {**shared, "nodes": shared["nodes"].replace(default=_NODES)}
+    return {
+        **shared,
+        "nodes": shared["nodes"].replace(default=_NODES),
+        "fail_fast": shared["fail_fast"].replace(
+            annotation=Annotated[bool, Flag(old="It has no effect on a smoke test: leave it out.")]
+        ),
+    }
 
 
 @with_parameters(_select_shared_parameters())
